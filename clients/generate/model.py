@@ -296,7 +296,8 @@ def request_limits(records: list[Record]) -> list[Limits]:
     for record in records:
         for field in record.request_fields:
             if field.type.bits and not field.type.is_list:
-                bits.values[field.name] = field.type.bits
+                if bits.values.setdefault(field.name, field.type.bits) != field.type.bits:
+                    sys.exit(f"{record.name}.{field.name} has a different width in an earlier record: rename the field")
             elif field.type.bytes_max and not field.type.is_list:
                 texts.values[field.name] = field.type.bytes_max
             elif field.name != "flags":
@@ -309,6 +310,6 @@ def check_types_agree(records: list[Record]) -> None:
     first_types: dict[str, Type] = {}
     for record in records:
         for field in record.fields:
-            own_type = replace(field.type, choices=(), record="")
+            own_type = replace(field.type, choices=(), record="", bits=0)
             if first_types.setdefault(field.name, own_type) != own_type:
                 sys.exit(f"{record.name}.{field.name} has a different type in an earlier record: rename the field")

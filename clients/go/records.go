@@ -253,6 +253,10 @@ type ItemAmount struct {
 type StepRefusal struct {
 	// The status with which the attempt was refused.
 	Cause Status `json:"cause,omitzero"`
+	// The refusal in one English sentence, for logs and support staff. Its wording may change, so don't parse it.
+	Message string `json:"message,omitzero"`
+	// The time of the refusal.
+	Timestamp Timestamp `json:"timestamp,omitzero"`
 	// The attempt number that was refused. It is absent if the refusal is final because the transaction was voided
 	// first.
 	Attempt uint16 `json:"attempt,omitzero"`
@@ -264,6 +268,13 @@ type StepRefusal struct {
 	AccountID ID `json:"account_id,omitzero"`
 	// For a group of linked steps, the zero-based position of the step that caused the refusal.
 	StepIndex int `json:"step_index,omitzero"`
+	// The lowest or highest value that was allowed. It is present, along with `before` and `after`, if a bound, the
+	// account's own limit or a lack of funds caused the refusal.
+	Limit *Balance `json:"limit,omitzero"`
+	// The value that the limit applies to, such as the account's available balance, before the step or its group.
+	Before *Balance `json:"before,omitzero"`
+	// The value that the account would have reached when the step was refused.
+	After *Balance `json:"after,omitzero"`
 }
 
 // StepResult is the result of one transaction step.

@@ -106,6 +106,16 @@ impl SignedAmount {
     pub fn magnitude(self) -> Amount {
         self.magnitude
     }
+
+    /// Returns how far the amount is above zero, or zero if it isn't.
+    pub(crate) fn positive_part(self) -> Amount {
+        if self.is_negative { Amount::ZERO } else { self.magnitude }
+    }
+
+    /// Returns how far the amount is below zero, or zero if it isn't.
+    pub(crate) fn negative_part(self) -> Amount {
+        if self.is_negative { self.magnitude } else { Amount::ZERO }
+    }
 }
 
 impl From<Amount> for SignedAmount {

@@ -77,10 +77,10 @@ pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus, StepSt
 pub use step_index::{StepEntry, StepIndex};
 pub use text::Text;
 pub use transaction::{
-    Action, BookedStep, CONDITIONS_MAX, Condition, EFFECTIVE_TIME_MIN, Fingerprint, InvalidStep, Item, ItemAmount,
-    ItemTotal, LEGS_MAX, Leg, LegRange, LegRole, Name, Portion, RefundItem, Requirement, STEPS_MAX, Selection, Source,
-    Split, Step, StepGroup, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction,
-    TransactionLookup, TransactionState, item_amounts,
+    Action, BookedStep, Breach, CONDITIONS_MAX, Condition, EFFECTIVE_TIME_MIN, Fingerprint, InvalidStep, Item,
+    ItemAmount, ItemTotal, LEGS_MAX, Leg, LegRange, LegRole, Measure, Name, Portion, RefundItem, Requirement,
+    STEPS_MAX, Selection, Source, Split, Step, StepGroup, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal,
+    StepResult, Transaction, TransactionLookup, TransactionState, item_amounts,
 };
 pub use transfer::{Transfer, TransferFlags, TransferId};
 pub use usage::{Counts, Usage};

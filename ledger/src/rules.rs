@@ -98,11 +98,14 @@ impl Books {
     /// Stores the refusal `skipped` for steps and groups that are not executed, so that a retry can't execute them
     /// later. An attempt that has an answer keeps it. The store has loaded what the disk has under the key of each step
     /// and of each group.
+    ///
+    /// A skipped request takes no log time, so its refusals get the time of the last executed request.
     pub fn skip_steps(&mut self, steps: &[Step]) {
+        let time = self.head().last_timestamp;
         for group in StepGroup::all_of(steps) {
             match group.members() {
-                [step] => step::skip(self, step),
-                _ => step::group::skip(self, group),
+                [step] => step::skip(self, step, time),
+                _ => step::group::skip(self, group, time),
             }
         }
     }

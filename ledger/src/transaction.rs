@@ -31,14 +31,14 @@ mod outcome;
 mod step;
 mod validation;
 
-pub use condition::{CONDITIONS_MAX, Condition, Requirement};
+pub use condition::{CONDITIONS_MAX, Condition, Measure, Requirement};
 pub use group::StepGroup;
 pub use key::{Fingerprint, StepKey, StepKind};
 pub use leg::{Leg, LegRole};
 pub use name::Name;
 pub use outcome::{
-    BookedStep, ItemTotal, LegRange, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction, TransactionLookup,
-    TransactionState, item_amounts,
+    BookedStep, Breach, ItemTotal, LegRange, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction,
+    TransactionLookup, TransactionState, item_amounts,
 };
 pub use step::{Action, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step};
 pub use validation::InvalidStep;

@@ -10,6 +10,7 @@
 //! batch                the body of a log entry, and its replies
 //! entry                a log entry, on disk and between replicas
 //! reason               error reasons, and what a client should do about each
+//! explanation          a step's refusal, in one sentence
 //! cluster_id           the id by which a client keeps to one cluster
 //! identity, token      identities, roles and ledgers, in certificates and bearer tokens
 //! audit_chain          the hash chain of the audit trail
@@ -30,6 +31,7 @@ mod codec;
 mod compatibility;
 pub mod convert;
 pub mod entry;
+mod explanation;
 pub mod identity;
 pub mod json;
 mod malformed;
@@ -45,6 +47,7 @@ mod uint128;
 use std::time::Duration;
 
 pub use codec::steps::ELEMENTS_MAX as STEP_ELEMENTS_MAX;
+pub use explanation::explain_refusal;
 pub use malformed::Malformed;
 pub use secret::Secret;
 

@@ -36,7 +36,7 @@
 use jangbu_ledger::{AuthorNumber, EventNumber, Slot, StepKey, TransferId};
 
 /// The version of everything in this table. Values of another version are refused.
-pub const FORMAT: u8 = 7;
+pub const FORMAT: u8 = 8;
 
 /// The number of accounts in one page, which then has 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;

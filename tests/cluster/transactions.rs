@@ -263,7 +263,7 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
         format!("transaction hold {id} --item fare --amount {amount} --from-balance 2 --from 3 --to 4 --code 1")
     };
     shows(&cluster, CONFLICT, &hold("ride", 9_000), "exceeds_credits, item fare, account 3");
-    shows(&cluster, GENERAL, "transaction show ride", "attempt 1 was refused with exceeds_credits");
+    shows(&cluster, GENERAL, "transaction show ride", "ride was refused: the available balance of account");
     shows(&cluster, CONFLICT, &hold("ride", 800), "use --attempt 2");
     shows(&cluster, CONFLICT, &hold("ride", 9_000), "stored for attempt 1");
     shows(&cluster, SUCCESS, &format!("{} --attempt 2", hold("ride", 800)), "the transaction is held");

@@ -61,17 +61,19 @@ pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
 pub use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Action, Amount, Author,
-    Balances, BookedStep, CONDITIONS_MAX, ChangeEventsFilter, Condition, CreateAccountStatus, CreateResult,
+    Balances, BookedStep, Breach, CONDITIONS_MAX, ChangeEventsFilter, Condition, CreateAccountStatus, CreateResult,
     CreateTransferStatus, Cursor, EventKind, EventsStart, Fingerprint, Invalid, Item, ItemAmount, ItemTotal, LEGS_MAX,
-    Leg, LegRole, Name, PendingState, Portion, QueryFilter, QueryFilterFlags, RefundItem, Requirement, STEPS_MAX,
-    Selection, SharedFields, SignedAmount, Source, Split, Step, StepKind, StepRefusal, StepResult, StepStatus, Text,
-    Transaction, TransactionLookup, TransactionState, Transfer, TransferFlags, TransferId, item_amounts,
+    Leg, LegRole, Measure, Name, PendingState, Portion, QueryFilter, QueryFilterFlags, RefundItem, Requirement,
+    STEPS_MAX, Selection, SharedFields, SignedAmount, Source, Split, Step, StepKind, StepRefusal, StepResult,
+    StepStatus, Text, Transaction, TransactionLookup, TransactionState, Transfer, TransferFlags, TransferId,
+    item_amounts,
 };
 pub use jangbu_proto::{
     Malformed, Secret,
     batch::EVENTS_MAX,
     cluster_id::ClusterId,
     convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal, TransferDetails},
+    explain_refusal,
     jangbu::v1::{AppliedAt, ReadAt},
     reason,
 };

@@ -12,10 +12,10 @@ mod group;
 mod steps;
 
 use jangbu_ledger::{
-    AccountId, Condition, Item, Name, RefundItem, Selection, Step, StepKind, StepResult, StepStatus, Text, Transaction,
-    TransactionLookup, TransactionState,
+    Condition, Item, Name, RefundItem, Selection, Step, StepKind, StepRefusal, StepResult, StepStatus, Text,
+    Transaction, TransactionLookup, TransactionState,
 };
-use jangbu_proto::Malformed;
+use jangbu_proto::{Malformed, explain_refusal};
 
 pub use self::{group::GroupError, steps::Steps};
 use crate::{Client, ClientError};
@@ -70,7 +70,7 @@ pub enum StepError {
     /// number](Transactions::with_attempt). To ensure that no attempt of a payment or hold is ever booked,
     /// [void](Transactions::void) the transaction. No attempt can succeed if the cause [is a final
     /// state](StepStatus::is_final_state).
-    #[error("refused by the ledger's rules: {}", describe_refusal(*.status, *.cause, .item.as_ref(), *.account_id))]
+    #[error("{}", describe_refusal(*.status, .refusal.as_deref()))]
     Refused {
         status: StepStatus,
         /// The reason for the refusal. This is usually the same as `status`. If the status is
@@ -78,10 +78,9 @@ pub enum StepError {
         ///
         /// If a payment reuses the id of an open hold, the cause is `transaction_held` and there is no next attempt.
         cause: StepStatus,
-        /// The item that caused the refusal, if applicable.
-        item: Option<Name>,
-        /// The account that caused the refusal, if applicable.
-        account_id: Option<AccountId>,
+        /// The stored refusal, with its time and with the item, account and numbers that caused it. It is `None` if the
+        /// step conflicts with one that is already booked.
+        refusal: Option<Box<StepRefusal>>,
         /// The lowest attempt number that can still be evaluated, or `None` if the refusal is final.
         next_attempt: Option<u16>,
         /// The transaction's state, or `None` if it hasn't been paid, held or voided.
@@ -170,6 +169,16 @@ impl Transactions {
         }
     }
 
+    /// Returns the latest stored refusal of a transaction's payment or hold. Returns `None` if there is none, or if the
+    /// transaction has since been paid, held or voided. The refusal of a group of linked steps can't be read this way.
+    pub async fn get_refusal(&self, transaction_id: &str) -> Result<Option<StepRefusal>, ClientError> {
+        let transaction_id = parse_name("transaction_id", transaction_id)?;
+        match self.client.get_transaction(self.steps.ledger, &transaction_id, None).await?.value {
+            TransactionLookup::Refused(refusal) => Ok(Some(refusal)),
+            TransactionLookup::Found(_) | TransactionLookup::Absent => Ok(None),
+        }
+    }
+
     /// Returns a clone whose steps use this attempt number instead of 1. Pass the `next_attempt` from a refusal.
     pub fn with_attempt(&self, attempt: u16) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_attempt(attempt) }
@@ -237,8 +246,7 @@ impl StepError {
             return Some(StepError::Refused {
                 status: result.status,
                 cause: StepStatus::TransactionHeld,
-                item: None,
-                account_id: None,
+                refusal: None,
                 next_attempt: None,
                 state: result.state,
             });
@@ -260,36 +268,24 @@ impl StepError {
         StepError::Refused {
             status: result.status,
             cause: refusal.map_or(result.status, |refusal| refusal.cause),
-            item: refusal.and_then(|refusal| refusal.item.clone()),
-            account_id: refusal.and_then(|refusal| refusal.account_id),
+            refusal: refusal.cloned().map(Box::new),
             next_attempt: refusal.and_then(|refusal| refusal.next_attempt()),
             state: result.state,
         }
     }
 }
 
-fn describe_refusal(status: StepStatus, cause: StepStatus, item: Option<&Name>, account: Option<AccountId>) -> String {
-    let mut text = status.to_string();
-    if cause != status {
-        text += &format!(", because of {cause}");
-    }
-    if let Some(item) = item.filter(|item| !item.is_empty()) {
-        text += &format!(", item {item}");
-    }
-    if let Some(account) = account {
-        text += &format!(", account {account}");
-    }
-    text += match status {
-        StepStatus::ExistsWithDifferentBody => {
-            "; the id belongs to an open hold, so nothing has been paid: capture or void the hold"
+fn describe_refusal(status: StepStatus, refusal: Option<&StepRefusal>) -> String {
+    match (refusal, status) {
+        (Some(refusal), _) => explain_refusal(refusal),
+        (None, StepStatus::ExistsWithDifferentBody) => {
+            format!("the id belongs to an open hold, so nothing has been paid ({status}); capture or void the hold")
         }
-        StepStatus::StepAlreadyBooked => {
-            "; another call has already booked part of the group, so the group can never be booked"
+        (None, StepStatus::StepAlreadyBooked) => {
+            format!("another call has already booked part of the group, so the group can never be booked ({status})")
         }
-        _ if cause.is_final_state() => "",
-        _ => "; this may be the stored refusal of an earlier request",
-    };
-    text
+        (None, _) => format!("the ledger's rules refused the step ({status})"),
+    }
 }
 
 fn parse_name(field: &str, name: &str) -> Result<Name, ClientError> {

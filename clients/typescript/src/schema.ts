@@ -71,10 +71,12 @@ export const TRANSFER = {
 /** The fields that are decimal strings in JSON and bigint in TypeScript. */
 export const BIGINT_FIELDS = [
   "account_id",
+  "after",
   "amount",
   "at",
   "balance",
   "balance_after",
+  "before",
   "by",
   "closed_until",
   "credit_account_id",

@@ -329,6 +329,10 @@ export interface ItemAmount {
 export interface StepRefusal {
   /** The status with which the attempt was refused. */
   cause: string;
+  /** The refusal in one English sentence, for logs and support staff. Its wording may change, so don't parse it. */
+  message: string;
+  /** The time of the refusal. */
+  timestamp: bigint;
   /**
    * The attempt number that was refused. It is absent if the refusal is final because the transaction was voided first.
    */
@@ -341,6 +345,15 @@ export interface StepRefusal {
   accountId?: bigint;
   /** For a group of linked steps, the zero-based position of the step that caused the refusal. */
   stepIndex?: number;
+  /**
+   * The lowest or highest value that was allowed. It is present, along with `before` and `after`, if a bound, the
+   * account's own limit or a lack of funds caused the refusal.
+   */
+  limit?: bigint;
+  /** The value that the limit applies to, such as the account's available balance, before the step or its group. */
+  before?: bigint;
+  /** The value that the account would have reached when the step was refused. */
+  after?: bigint;
 }
 
 /** The result of one transaction step. */

@@ -19,6 +19,7 @@
 
 mod booking;
 mod conditions;
+mod fault;
 pub(super) mod group;
 mod legs;
 mod plan;
@@ -27,7 +28,8 @@ mod refund;
 use alloc::vec::Vec;
 
 pub(super) use self::booking::StepTime;
-use self::legs::{Fault, PlannedLeg, booked_legs, leg_of};
+use self::fault::Fault;
+use self::legs::{PlannedLeg, booked_legs, leg_of};
 use super::refuse_if;
 use crate::{
     Action, Books, Fingerprint, LegRange, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal,
@@ -126,11 +128,11 @@ fn state_after_booking(kind: StepKind) -> TransactionState {
 }
 
 /// Stores a refusal for a step that isn't executed, unless its key has an answer for that attempt already.
-pub(super) fn skip(books: &mut Books, step: &Step) {
+pub(super) fn skip(books: &mut Books, step: &Step, time: u64) {
     let key = step.key();
     let fingerprint = step.fingerprint();
     if stored_answer(books, &key, step.attempt, fingerprint).is_none() {
-        let refusal = Fault::from(Status::Skipped).into_refusal(step.attempt.into(), fingerprint);
+        let refusal = Fault::from(Status::Skipped).into_refusal(books, step.attempt.into(), fingerprint, time);
         books.record_step(key, StepRecord::Refused(refusal));
     }
 }
@@ -171,7 +173,8 @@ fn decide(
     // A void also succeeds if nothing is held, so a caller that doesn't know the outcome of its hold can give up.
     match (step.kind(), progress) {
         (StepKind::Void, Progress::Unused) => {
-            let refusal = Fault::from(Status::TransactionVoided).into_refusal(StepRefusal::ALL_ATTEMPTS, fingerprint);
+            let voided = Fault::from(Status::TransactionVoided);
+            let refusal = voided.into_refusal(books, StepRefusal::ALL_ATTEMPTS, fingerprint, time.first);
             books.record_step(key.opening(), StepRecord::Refused(refusal));
             return (Status::Created, None);
         }
@@ -187,7 +190,7 @@ fn decide(
         }
         Err(fault) => {
             let status = fault.cause;
-            let record = StepRecord::Refused(fault.into_refusal(step.attempt.into(), fingerprint));
+            let record = StepRecord::Refused(fault.into_refusal(books, step.attempt.into(), fingerprint, time.first));
             books.record_step(key.clone(), record.clone());
             (status, Some(record))
         }

@@ -6,7 +6,7 @@
 //!
 //! Not here: when conditions are checked, and what happens if one fails (`rules/step/conditions.rs`).
 
-use crate::{Account, AccountId, Amount, Balances, SignedAmount};
+use crate::{Account, AccountId, Amount, Balances, SignedAmount, StepStatus};
 
 /// The maximum number of conditions in one step.
 pub const CONDITIONS_MAX: usize = 8;
@@ -53,17 +53,67 @@ impl Requirement {
         !matches!(self, Requirement::Unchanged(_))
     }
 
+    /// Returns the measure that a bound applies to, and its limit. Returns `None` for `Unchanged`.
+    pub fn limit(&self) -> Option<(Measure, SignedAmount)> {
+        match *self {
+            Requirement::MinBalance(min) => Some((Measure::AvailableBalance, min)),
+            Requirement::MaxBalance(max) => Some((Measure::PotentialBalance, max)),
+            Requirement::MaxDebits(max) => Some((Measure::TotalDebits, max.into())),
+            Requirement::MaxCredits(max) => Some((Measure::TotalCredits, max.into())),
+            Requirement::Unchanged(_) => None,
+        }
+    }
+
     /// Returns whether an account with these balances meets the requirement.
     pub fn is_met_by(&self, balances: &Balances) -> bool {
+        match *self {
+            Requirement::MinBalance(min) => Measure::AvailableBalance.of(balances) >= min,
+            Requirement::MaxBalance(max) => Measure::PotentialBalance.of(balances) <= max,
+            Requirement::MaxDebits(max) => Measure::TotalDebits.of(balances) <= max.into(),
+            Requirement::MaxCredits(max) => Measure::TotalCredits.of(balances) <= max.into(),
+            Requirement::Unchanged(expected) => *balances == expected,
+        }
+    }
+}
+
+/// A value of an account that a limit can apply to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Measure {
+    /// The posted credits minus the posted and pending debits.
+    AvailableBalance,
+    /// The posted and pending credits minus the posted debits.
+    PotentialBalance,
+    /// The posted and pending debits.
+    TotalDebits,
+    /// The posted and pending credits.
+    TotalCredits,
+}
+
+impl Measure {
+    /// Returns the measure whose limit is reported by a refusal with this cause, or `None` if the cause isn't a limit.
+    pub fn limited_by(cause: StepStatus) -> Option<Measure> {
+        use StepStatus as Status;
+        match cause {
+            Status::BelowMinBalance | Status::ExceedsCredits | Status::SourcesInsufficient => {
+                Some(Measure::AvailableBalance)
+            }
+            Status::AboveMaxBalance | Status::ExceedsDebits => Some(Measure::PotentialBalance),
+            Status::AboveMaxDebits => Some(Measure::TotalDebits),
+            Status::AboveMaxCredits => Some(Measure::TotalCredits),
+            _ => None,
+        }
+    }
+
+    /// Returns this measure's value for an account with these balances.
+    pub fn of(self, balances: &Balances) -> SignedAmount {
         // The rules of transfers refuse whatever would make these sums overflow.
         let debits = balances.debits_posted.saturating_add(balances.debits_pending);
         let credits = balances.credits_posted.saturating_add(balances.credits_pending);
-        match *self {
-            Requirement::MinBalance(min) => SignedAmount::difference(balances.credits_posted, debits) >= min,
-            Requirement::MaxBalance(max) => SignedAmount::difference(credits, balances.debits_posted) <= max,
-            Requirement::MaxDebits(max) => debits <= max,
-            Requirement::MaxCredits(max) => credits <= max,
-            Requirement::Unchanged(expected) => *balances == expected,
+        match self {
+            Measure::AvailableBalance => SignedAmount::difference(balances.credits_posted, debits),
+            Measure::PotentialBalance => SignedAmount::difference(credits, balances.debits_posted),
+            Measure::TotalDebits => debits.into(),
+            Measure::TotalCredits => credits.into(),
         }
     }
 }

@@ -22,7 +22,8 @@
 //! leg       version u8 = 1, transaction_id, step u8, refund_id, item, role u8, index u8, count u8, effective_at u64,
 //!           fingerprint?
 //! key       ledger u32, transaction_id, kind u8, refund_id
-//! refusal   attempt u32, fingerprint, cause u32, step_index u8?, item?, account_id u128?
+//! refusal   attempt u32, fingerprint, cause u32, timestamp u64, step_index u8?, item?, account_id u128?, breach?
+//! breach    limit, before, after, each as is_negative u8, magnitude u128
 //! outcome   status u32, state u8?, { 0, first event u64, count u8 | 1, refusal }?, [name, amount u128]
 //! ```
 //!
@@ -31,11 +32,11 @@
 //!   later release gets another version byte, and all other steps keep version 1.
 //! * A step that decodes is valid.
 
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 
 use super::{
-    Action, Condition, Fingerprint, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion, RefundItem,
-    Requirement, Selection, Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal,
+    Action, Breach, Condition, Fingerprint, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion,
+    RefundItem, Requirement, Selection, Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal,
     TransactionState, key::KeyKind,
 };
 use crate::{AccountId, Amount, Balances, EventNumber, Invalid, SignedAmount, StepStatus, Text};
@@ -243,7 +244,8 @@ structs! {
     Leg { transaction_id, step, refund_id, item, role, index, count, effective_at, fingerprint }
     LegRange { first, count }
     StepKey { ledger, transaction_id, kind, refund_id }
-    StepRefusal { attempt, fingerprint, cause, step_index, item, account_id }
+    StepRefusal { attempt, fingerprint, cause, timestamp, step_index, item, account_id, breach }
+    Breach { limit, before, after }
     StepOutcome { status, state, record, items }
 }
 
@@ -314,6 +316,16 @@ impl<T: Encoded> Encoded for Option<T> {
 
     fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
         if bool::take(bytes)? { take(bytes).map(Some) } else { Ok(None) }
+    }
+}
+
+impl<T: Encoded> Encoded for Box<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        T::put(self, out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        T::take(bytes).map(Box::new)
     }
 }
 

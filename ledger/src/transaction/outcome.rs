@@ -1,9 +1,9 @@
 //! What the ledger remembers of a step, and what callers learn about steps and transactions.
 
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 
 use super::{Fingerprint, LegRole, Name, StepKind};
-use crate::{AccountId, Amount, EventNumber, StepStatus, Transfer, TransferFlags};
+use crate::{AccountId, Amount, EventNumber, SignedAmount, StepStatus, Transfer, TransferFlags};
 
 /// The state of a transaction. Refunds don't change it. The number is the wire value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -77,6 +77,8 @@ pub struct StepRefusal {
     pub attempt: u32,
     pub fingerprint: Fingerprint,
     pub cause: StepStatus,
+    /// The log time at which the attempt was refused, in nanoseconds since the Unix epoch.
+    pub timestamp: u64,
     /// The member because of which a group was refused, from 0. An outcome counts the members in the order of its
     /// request. A stored refusal counts them in the order of their keys, because a retry may order them otherwise.
     pub step_index: Option<u8>,
@@ -84,6 +86,23 @@ pub struct StepRefusal {
     pub item: Option<Name>,
     /// The account because of which the step was refused, if the cause lies in one account.
     pub account_id: Option<AccountId>,
+    /// The account's numbers, if a bound, the account's own limit or a lack of funds caused the refusal. They are boxed
+    /// because booked steps share [`StepRecord`] with refusals.
+    pub breach: Option<Box<Breach>>,
+}
+
+/// The limit that a refused step would have crossed, and the account's value without and with the step.
+///
+/// The refusal's cause determines [which value](crate::Measure::limited_by) that is. All three numbers are in the
+/// ledger's smallest unit, and date from the time of the refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Breach {
+    /// The lowest or highest value that was allowed.
+    pub limit: SignedAmount,
+    /// The account's value before the step, or before the whole group of linked steps.
+    pub before: SignedAmount,
+    /// The value that failed the check. It includes all legs up to the point at which the step was refused.
+    pub after: SignedAmount,
 }
 
 impl StepRefusal {

@@ -75,6 +75,10 @@ impl Script {
                 if let Some(account) = refusal.account_id {
                     write!(output, " account={}", name(account.0))?;
                 }
+                if let Some(breach) = &refusal.breach {
+                    let [limit, before, after] = [breach.limit, breach.before, breach.after].map(show_signed_amount);
+                    write!(output, " limit={limit} before={before} after={after}")?;
+                }
                 if let Some(attempt) = refusal.next_attempt() {
                     write!(output, " next_attempt={attempt}")?;
                 }
@@ -199,4 +203,9 @@ fn portion(word: &str) -> Result<Portion> {
         None if word == "rest" => Portion::Rest,
         None => Portion::Amount(amount(word)?),
     })
+}
+
+fn show_signed_amount(amount: SignedAmount) -> String {
+    let sign = if amount.is_negative() { "-" } else { "" };
+    format!("{sign}{}", show_amount(amount.magnitude()))
 }

@@ -50,7 +50,7 @@ pub(super) fn read_condition(wire: &v1::Condition) -> Result<Condition, Malforme
     Ok(Condition::new(AccountId(u128_from_wire(&wire.account_id)), fields.into_requirement()?))
 }
 
-fn read_signed_amount(wire: &v1::SignedAmount) -> SignedAmount {
+pub(super) fn read_signed_amount(wire: &v1::SignedAmount) -> SignedAmount {
     SignedAmount::new(wire.negative, Amount(u128_from_wire(&wire.magnitude)))
 }
 
@@ -75,7 +75,7 @@ pub(super) fn condition_to_wire(condition: &Condition) -> v1::Condition {
     wire
 }
 
-fn signed_amount_to_wire(amount: SignedAmount) -> v1::SignedAmount {
+pub(super) fn signed_amount_to_wire(amount: SignedAmount) -> v1::SignedAmount {
     v1::SignedAmount { negative: amount.is_negative(), magnitude: u128_to_wire(amount.magnitude().0) }
 }
 

@@ -4,11 +4,12 @@
 
 use bytes::Bytes;
 use jangbu_ledger::{
-    AccountId, Amount, BookedStep, ItemTotal, Name, StepKind, StepRefusal, StepResult, StepStatus, Transaction,
+    AccountId, Amount, BookedStep, Breach, ItemTotal, Name, StepKind, StepRefusal, StepResult, StepStatus, Transaction,
     TransactionLookup, TransactionState,
 };
 
 use super::{
+    condition::{read_signed_amount, signed_amount_to_wire},
     number::{enum_from_wire, optional_u128, u128_from_wire, uint128},
     record::{fingerprint_from_wire, name_from_wire, transfer_from_wire, transfer_to_wire},
     reply::read_list,
@@ -57,6 +58,7 @@ fn read_item_amount(wire: &v1::ItemAmount) -> Result<(Name, Amount), Malformed> 
 
 impl From<&StepRefusal> for v1::StepRefusal {
     fn from(refusal: &StepRefusal) -> v1::StepRefusal {
+        let breach = refusal.breach.as_deref();
         v1::StepRefusal {
             cause: refusal.cause.code(),
             attempt: refusal.attempt,
@@ -65,6 +67,10 @@ impl From<&StepRefusal> for v1::StepRefusal {
             item: refusal.item.as_ref().map(Name::to_string),
             account_id: refusal.account_id.map(|id| uint128(id.0)),
             fingerprint: Bytes::copy_from_slice(&refusal.fingerprint.0),
+            timestamp: refusal.timestamp,
+            limit: breach.map(|breach| signed_amount_to_wire(breach.limit)),
+            before: breach.map(|breach| signed_amount_to_wire(breach.before)),
+            after: breach.map(|breach| signed_amount_to_wire(breach.after)),
         }
     }
 }
@@ -78,10 +84,20 @@ impl TryFrom<&v1::StepRefusal> for StepRefusal {
             attempt: wire.attempt,
             fingerprint: fingerprint_from_wire("refusal.fingerprint", &wire.fingerprint)?,
             cause: StepStatus::from_any_code(wire.cause),
+            timestamp: wire.timestamp,
             step_index: step_index.map_err(|_| Malformed::new("refusal.step_index", "is too large"))?,
             item: wire.item.as_deref().map(|item| name_from_wire("refusal.item", item)).transpose()?,
             account_id: optional_u128(wire.account_id).map(AccountId),
+            breach: read_breach(wire)?.map(Box::new),
         })
+    }
+}
+
+fn read_breach(wire: &v1::StepRefusal) -> Result<Option<Breach>, Malformed> {
+    match [&wire.limit, &wire.before, &wire.after].map(|number| number.as_ref().map(read_signed_amount)) {
+        [Some(limit), Some(before), Some(after)] => Ok(Some(Breach { limit, before, after })),
+        [None, None, None] => Ok(None),
+        _ => Err(Malformed::new("refusal.limit", "must be set together with `before` and `after`")),
     }
 }
 

@@ -6,6 +6,7 @@ use jangbu_ledger::{
 use serde::Serialize;
 
 use super::write::{TransferView, unless_empty};
+use crate::explain_refusal;
 
 /// The JSON form of a step's result. It repeats the step's key.
 #[derive(Debug, Serialize)]
@@ -64,6 +65,9 @@ pub struct ItemView {
 #[derive(Debug, Serialize)]
 pub struct StepRefusalView {
     pub cause: &'static str,
+    /// The refusal [in one sentence](explain_refusal).
+    pub message: String,
+    pub timestamp: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,17 +78,29 @@ pub struct StepRefusalView {
     pub item: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
 }
 
 impl From<&StepRefusal> for StepRefusalView {
     fn from(refusal: &StepRefusal) -> StepRefusalView {
+        let breach = refusal.breach.as_deref();
         StepRefusalView {
             cause: refusal.cause.name(),
+            message: explain_refusal(refusal),
+            timestamp: refusal.timestamp.to_string(),
             attempt: if refusal.is_final() { None } else { Some(refusal.attempt) },
             next_attempt: refusal.next_attempt(),
             step_index: refusal.step_index,
             item: refusal.item.as_ref().map(Name::to_string),
             account_id: refusal.account_id.map(|id| id.to_string()),
+            limit: breach.map(|breach| breach.limit.to_string()),
+            before: breach.map(|breach| breach.before.to_string()),
+            after: breach.map(|breach| breach.after.to_string()),
         }
     }
 }

@@ -45,7 +45,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// The format of the whole directory. It is raised with the format of the log or the state, so that an older directory
 /// is refused before they are read. It is also raised when a rule changes, because an older log would be replayed with
 /// other results.
-const FORMAT_VERSION: u32 = 10;
+const FORMAT_VERSION: u32 = 11;
 /// The length of the identity file of an active directory without predecessors.
 const BYTES_MIN: usize = 68;
 /// The number of zeros between the status and the cluster id.

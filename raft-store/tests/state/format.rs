@@ -1,4 +1,4 @@
-//! Data of format 10 opens: an unintended change of the format shows here.
+//! Data of format 11 opens: an unintended change of the format shows here.
 //!
 //! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state
 //! its digest below.
@@ -16,7 +16,7 @@ use crate::{
 const DIGEST: &str = "a30722206968f3411efbfab41245398b";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/format-10")
+    PathBuf::from("tests/fixtures/format-11")
 }
 
 fn write_fixture() {

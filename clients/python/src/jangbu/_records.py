@@ -328,6 +328,10 @@ class StepRefusal(_codec.Record):
 
     #: The status with which the attempt was refused.
     cause: str
+    #: The refusal in one English sentence, for logs and support staff. Its wording may change, so don't parse it.
+    message: str
+    #: The time of the refusal.
+    timestamp: int
     #: The attempt number that was refused. It is absent if the refusal is final because the transaction was voided
     #: first.
     attempt: int | None = None
@@ -339,14 +343,26 @@ class StepRefusal(_codec.Record):
     account_id: int | None = None
     #: For a group of linked steps, the zero-based position of the step that caused the refusal.
     step_index: int | None = None
+    #: The lowest or highest value that was allowed. It is present, along with `before` and `after`, if a bound, the
+    #: account's own limit or a lack of funds caused the refusal.
+    limit: int | None = None
+    #: The value that the limit applies to, such as the account's available balance, before the step or its group.
+    before: int | None = None
+    #: The value that the account would have reached when the step was refused.
+    after: int | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
         "cause": str,
+        "message": str,
+        "timestamp": int,
         "attempt": int,
         "next_attempt": int,
         "item": str,
         "account_id": int,
         "step_index": int,
+        "limit": int,
+        "before": int,
+        "after": int,
     }
 
 

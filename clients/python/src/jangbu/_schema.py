@@ -30,10 +30,12 @@ TEXT_BYTES_MAX = {
 #: The fields that are decimal strings in JSON and `int` in Python.
 DECIMAL_FIELDS = {
     "account_id",
+    "after",
     "amount",
     "at",
     "balance",
     "balance_after",
+    "before",
     "by",
     "closed_until",
     "credit_account_id",

@@ -6,12 +6,13 @@
 
 use alloc::vec::Vec;
 
-use super::legs::{Effect, Fault, PlannedLeg};
+use super::fault::Fault;
+use super::legs::{Effect, PlannedLeg};
 use crate::rules::event::{Event as _, EventTime};
 use crate::rules::{create_transfer, refuse_if};
 use crate::{
-    AccountId, Books, CreateTransferStatus, Fingerprint, LEGS_MAX, Leg, LegRange, Step, StepStatus, Transfer,
-    TransferFlags, TransferId,
+    AccountId, Books, CreateTransferStatus, Fingerprint, LEGS_MAX, Leg, LegRange, Measure, SignedAmount, Step,
+    StepStatus, Transfer, TransferFlags, TransferId,
 };
 
 /// The log time of a step or of a group: [`LEGS_MAX`] nanoseconds for each step, one for each leg that it may book.
@@ -69,8 +70,7 @@ pub(super) fn book(
         };
         let transfer = transfer_of(step, planned, leg, time);
         if let Err(status) = book_leg(books, &transfer, index, time) {
-            let cause = StepStatus::from_any_code(status.code());
-            return Err(Fault::in_item(cause, &planned.item, account_at_fault(status, &transfer)));
+            return Err(fault_of(books, planned, &transfer, status));
         }
     }
     Ok(range)
@@ -105,6 +105,31 @@ fn book_leg(books: &mut Books, transfer: &Transfer, index: u8, time: StepTime) -
     let event_time = EventTime { log: log_time, recorded: log_time };
     let resolved = transfer.look_up(books);
     create_transfer::create_new(books, transfer, resolved, event_time)
+}
+
+/// Returns the fault of a leg that the rules of transfers have refused with `status`.
+fn fault_of(books: &Books, planned: &PlannedLeg, transfer: &Transfer, status: CreateTransferStatus) -> Fault {
+    let cause = StepStatus::from_any_code(status.code());
+    let fault = Fault::in_item(cause, &planned.item, account_at_fault(status, transfer));
+    let balances_and_overdraft = |id| {
+        let slot = books.slot(id).expect("a limit is checked only on an account that exists");
+        (books.record_at(slot).balances(), books.limit(slot))
+    };
+
+    // The rules check for overflows before they check a limit, so these sums fit.
+    match status {
+        CreateTransferStatus::ExceedsCredits => {
+            let (mut balances, overdraft) = balances_and_overdraft(planned.debit);
+            balances.debits_pending = balances.debits_pending.saturating_add(planned.amount);
+            fault.with_limit(SignedAmount::new(true, overdraft), Measure::AvailableBalance.of(&balances))
+        }
+        CreateTransferStatus::ExceedsDebits => {
+            let (mut balances, overdraft) = balances_and_overdraft(planned.credit);
+            balances.credits_pending = balances.credits_pending.saturating_add(planned.amount);
+            fault.with_limit(overdraft.into(), Measure::PotentialBalance.of(&balances))
+        }
+        _ => fault,
+    }
 }
 
 /// Returns the account because of which a leg was refused. The caller didn't write the leg, so the account is also

@@ -7,8 +7,7 @@
 //! * A step whose conditions hold has the result that it would have without them.
 //! * An account's balances are read only after its ledger was checked, so no result depends on another ledger.
 
-use super::legs::Fault;
-use crate::rules::refuse_if;
+use super::fault::Fault;
 use crate::{Balances, Books, Condition, Requirement, Step, StepStatus as Status};
 
 /// Checks that the account of each condition exists, and that each `unchanged` condition holds.
@@ -41,6 +40,9 @@ fn balances_of(books: &Books, step: &Step, condition: &Condition) -> Result<Bala
 }
 
 fn check(condition: &Condition, balances: &Balances) -> Result<(), Fault> {
+    if condition.requirement.is_met_by(balances) {
+        return Ok(());
+    }
     let cause = match condition.requirement {
         Requirement::MinBalance(_) => Status::BelowMinBalance,
         Requirement::MaxBalance(_) => Status::AboveMaxBalance,
@@ -48,6 +50,9 @@ fn check(condition: &Condition, balances: &Balances) -> Result<(), Fault> {
         Requirement::MaxCredits(_) => Status::AboveMaxCredits,
         Requirement::Unchanged(_) => Status::AccountChanged,
     };
-    refuse_if!(!condition.requirement.is_met_by(balances), Fault::in_account(cause, condition.account_id));
-    Ok(())
+    let fault = Fault::in_account(cause, condition.account_id);
+    match condition.requirement.limit() {
+        Some((measure, limit)) => Err(fault.with_limit(limit, measure.of(balances))),
+        None => Err(fault),
+    }
 }

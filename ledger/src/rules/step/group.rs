@@ -21,7 +21,7 @@
 
 use alloc::vec::Vec;
 
-use super::legs::Fault;
+use super::fault::Fault;
 use super::{Progress, StepTime, book_step, booking, is_repetition, outcome_of, record_legs};
 use crate::{Books, LegRange, Step, StepGroup, StepOutcome, StepRecord, StepRefusal, StepStatus as Status};
 
@@ -50,9 +50,10 @@ pub(in crate::rules) fn run(books: &mut Books, group: StepGroup<'_>, time: StepT
 }
 
 /// Stores a refusal for a group that isn't executed, unless that attempt has an answer already.
-pub(in crate::rules) fn skip(books: &mut Books, group: StepGroup<'_>) {
+pub(in crate::rules) fn skip(books: &mut Books, group: StepGroup<'_>, time: u64) {
     if stored_answer(books, group).is_none() {
-        let refusal = Fault::from(Status::Skipped).into_refusal(group.attempt().into(), group.fingerprint());
+        let refusal =
+            Fault::from(Status::Skipped).into_refusal(books, group.attempt().into(), group.fingerprint(), time);
         books.record_step(group.key(), StepRecord::Refused(refusal));
     }
 }
@@ -106,7 +107,9 @@ fn decide(books: &mut Books, group: StepGroup<'_>, time: StepTime) -> Answer {
             }
             Answer { status: Status::Created, refusal: None }
         }
-        Err(refusal) => {
+        Err((step, fault)) => {
+            let refusal = fault.into_refusal(books, group.attempt().into(), group.fingerprint(), time.first);
+            let refusal = StepRefusal { step_index: Some(sorted_index_of(group, step)), ..refusal };
             books.record_step(group.key(), StepRecord::Refused(refusal.clone()));
             Answer { status: refusal.cause, refusal: Some(refusal) }
         }
@@ -114,11 +117,15 @@ fn decide(books: &mut Books, group: StepGroup<'_>, time: StepTime) -> Answer {
 }
 
 /// Books the members in order, each with the balances that the earlier members leave. Returns the place of each
-/// member's legs, or the refusal of the first member that fails.
-fn book_members(books: &mut Books, group: StepGroup<'_>, mut time: StepTime) -> Result<Vec<LegRange>, StepRefusal> {
+/// member's legs, or the first member that fails and its fault.
+fn book_members<'a>(
+    books: &mut Books,
+    group: StepGroup<'a>,
+    mut time: StepTime,
+) -> Result<Vec<LegRange>, (&'a Step, Fault)> {
     let mut booked = Vec::with_capacity(group.members().len());
     for step in group.members() {
-        let legs = book_member(books, step, time).map_err(|fault| refusal_because_of(group, step, fault))?;
+        let legs = book_member(books, step, time).map_err(|fault| (step, fault))?;
         time.first += u64::from(legs.count);
         booked.push(legs);
     }
@@ -130,11 +137,9 @@ fn book_member(books: &mut Books, step: &Step, time: StepTime) -> Result<LegRang
     book_step(books, step, step.fingerprint(), progress, time)
 }
 
-/// Returns the refusal to store for a group in which `step` has failed.
-fn refusal_because_of(group: StepGroup<'_>, step: &Step, fault: Fault) -> StepRefusal {
-    let sorted_index = group.sorted_keys().binary_search(&step.key()).expect("the step is a member");
-    let refusal = fault.into_refusal(group.attempt().into(), group.fingerprint());
-    StepRefusal { step_index: Some(sorted_index as u8), ..refusal }
+/// Returns the position of a member in the order of the group's keys.
+fn sorted_index_of(group: StepGroup<'_>, step: &Step) -> u8 {
+    group.sorted_keys().binary_search(&step.key()).expect("the step is a member") as u8
 }
 
 /// Returns a stored refusal with the index that its failed member has in this request's group.

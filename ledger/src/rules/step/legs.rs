@@ -1,11 +1,8 @@
-//! What the planning and the booking of a step pass to each other: legs that exist, legs to book, and faults.
+//! What the planning and the booking of a step pass to each other: legs that exist, and legs to book.
 
 use alloc::vec::Vec;
 
-use crate::{
-    AccountId, Amount, Books, EventNumber, Fingerprint, Leg, LegRange, LegRole, Name, StepRefusal, StepStatus,
-    Transfer, TransferId,
-};
+use crate::{AccountId, Amount, Books, EventNumber, Leg, LegRange, LegRole, Name, Transfer, TransferId};
 
 /// A leg of an earlier step.
 pub(super) struct BookedLeg<'a> {
@@ -94,39 +91,5 @@ impl PlannedLeg {
             amount,
             code: earlier.transfer.code,
         }
-    }
-}
-
-/// The reason why a step is refused, with the item and the account that it lies in.
-pub(super) struct Fault {
-    pub(super) cause: StepStatus,
-    item: Option<Name>,
-    account_id: Option<AccountId>,
-}
-
-impl Fault {
-    pub(super) fn in_item(cause: StepStatus, item: &Name, account_id: Option<AccountId>) -> Fault {
-        Fault { cause, item: Some(item.clone()), account_id }
-    }
-
-    pub(super) fn in_account(cause: StepStatus, account_id: AccountId) -> Fault {
-        Fault { cause, item: None, account_id: Some(account_id) }
-    }
-
-    pub(super) fn into_refusal(self, attempt: u32, fingerprint: Fingerprint) -> StepRefusal {
-        StepRefusal {
-            attempt,
-            fingerprint,
-            cause: self.cause,
-            step_index: None,
-            item: self.item,
-            account_id: self.account_id,
-        }
-    }
-}
-
-impl From<StepStatus> for Fault {
-    fn from(cause: StepStatus) -> Fault {
-        Fault { cause, item: None, account_id: None }
     }
 }

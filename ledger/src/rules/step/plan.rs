@@ -17,10 +17,11 @@
 
 use alloc::vec::Vec;
 
-use super::legs::{BookedLeg, Effect, Fault, PlannedLeg, by_item};
+use super::fault::Fault;
+use super::legs::{BookedLeg, Effect, PlannedLeg, by_item};
 use crate::rules::refuse_if;
 use crate::{
-    AccountId, AccountRecord, Action, Amount, Books, Item, ItemAmount, LegRole, Portion, Selection, Step,
+    AccountId, AccountRecord, Action, Amount, Books, Item, ItemAmount, LegRole, Portion, Selection, SignedAmount, Step,
     StepStatus as Status,
 };
 
@@ -55,7 +56,7 @@ pub(super) fn capture(
     plan.finish()
 }
 
-/// Returns the refusal of an item whose sources can't give enough. It names the last source.
+/// Returns the fault of an item whose sources can't give enough. It names the last source, if there is one.
 fn sources_insufficient(item: &Item) -> Fault {
     let last_source = item.sources.last().map(|source| source.account_id);
     Fault::in_item(Status::SourcesInsufficient, &item.name, last_source)
@@ -142,10 +143,16 @@ impl<'a> Plan<'a> {
             self.legs.push(PlannedLeg::capture(held, posted));
             missing = missing.saturating_sub(posted);
         }
+        let mut last_emptied = None;
         for source in &item.sources {
             let mut given = missing.min(source.max.unwrap_or(Amount::MAX));
             if source.up_to_balance {
-                given = given.min(self.available(self.account(item, source.account_id)?));
+                let account = self.account(item, source.account_id)?;
+                let available = self.available_balance(account).positive_part();
+                if available < given {
+                    given = available;
+                    last_emptied = Some(account);
+                }
             }
             if !given.is_zero() {
                 self.add_source_leg(item, source.account_id, payee, given);
@@ -154,7 +161,12 @@ impl<'a> Plan<'a> {
         }
 
         let is_all = item.amount == ItemAmount::All;
-        refuse_if!(!is_all && !missing.is_zero(), sources_insufficient(item));
+        if !is_all && !missing.is_zero() {
+            return Err(match last_emptied {
+                Some(account) => self.lack_of_funds(item, account, missing),
+                None => sources_insufficient(item),
+            });
+        }
         let collected = wanted.saturating_sub(missing);
         self.moves_money |= !collected.is_zero();
 
@@ -167,6 +179,14 @@ impl<'a> Plan<'a> {
             self.empty_item.get_or_insert(item);
         }
         Ok(collected)
+    }
+
+    /// Returns the fault of an item that is `missing` an amount, although it has emptied `account`. The fault shows the
+    /// balance that the account would have if it gave that amount too.
+    fn lack_of_funds(&self, item: &Item, account: &AccountRecord, missing: Amount) -> Fault {
+        let overdrawn = self.available_balance(account).negative_part();
+        let after = SignedAmount::new(true, overdrawn.saturating_add(missing));
+        Fault::in_item(Status::SourcesInsufficient, &item.name, Some(account.id)).with_limit(Amount::ZERO.into(), after)
     }
 
     fn add_source_leg(&mut self, item: &Item, source: AccountId, payee: Payee, amount: Amount) {
@@ -213,8 +233,8 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns what an account will have available after the legs that are planned so far: its posted credits less its
-    /// posted and pending debits, and at least zero. An overdraft limit adds nothing.
-    fn available(&self, account: &AccountRecord) -> Amount {
+    /// posted and pending debits. An overdraft limit adds nothing.
+    fn available_balance(&self, account: &AccountRecord) -> SignedAmount {
         let mut credits = account.credits_posted;
         let mut debits = account.debits_posted.saturating_add(account.debits_pending);
         for leg in &self.legs {
@@ -230,6 +250,6 @@ impl<'a> Plan<'a> {
                 credits = credits.saturating_add(leg.amount);
             }
         }
-        credits.saturating_sub(debits)
+        SignedAmount::difference(credits, debits)
     }
 }

@@ -10,7 +10,8 @@
 
 use alloc::vec::Vec;
 
-use super::legs::{BookedLeg, Fault, PlannedLeg, by_item};
+use super::fault::Fault;
+use super::legs::{BookedLeg, PlannedLeg, by_item};
 use crate::rules::refuse_if;
 use crate::{Amount, Books, ItemAmount, LegRole, RefundItem, Selection, StepStatus as Status};
 

@@ -12,7 +12,7 @@ use http::{
 };
 use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, Name, Step, StepResult, StepStatus, TransactionState};
 use jangbu_proto::{
-    Malformed,
+    Malformed, explain_refusal,
     reason::{self, IDS_MAX},
 };
 use jangbu_transport::BodyError;
@@ -128,20 +128,7 @@ fn step_explanation(result: &StepResult) -> String {
         }
         return format!("the step was refused: {}", result.status);
     };
-    let mut detail = match result.status {
-        StepStatus::AttemptAlreadyRefused => {
-            format!("attempt {} was already refused: {}", refusal.attempt, refusal.cause)
-        }
-        status => format!("the ledger refused the step: {status}"),
-    };
-    if let Some(item) = &refusal.item
-        && !item.is_empty()
-    {
-        detail += &format!(", in item `{item}`");
-    }
-    if let Some(account_id) = refusal.account_id {
-        detail += &format!(", on account {account_id}");
-    }
+    let mut detail = explain_refusal(refusal);
     match refusal.next_attempt() {
         Some(next) if !refusal.cause.is_final_state() => {
             detail += &format!("; the refusal is stored for attempt {}", refusal.attempt);

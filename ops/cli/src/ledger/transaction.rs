@@ -10,9 +10,9 @@ mod arguments;
 
 use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, TransactionArgs};
 use clap::Subcommand;
-use jangbu_client::{Client, StepError};
+use jangbu_client::{Client, StepError, explain_refusal};
 use jangbu_cluster::connection::{self, GlobalOptions};
-use jangbu_ledger::{Name, Step, StepResult, Transaction, TransactionLookup, Transfer};
+use jangbu_ledger::{Name, Step, StepResult, Transaction, Transfer};
 use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output,
@@ -127,8 +127,7 @@ fn failure_of(step: &Step, error: StepError) -> Failure {
         }
         StepError::HoldEnded(_) => "to make a new payment or hold, use a new transaction id".to_owned(),
         StepError::Refused { cause, next_attempt: Some(next), .. } if !cause.is_final_state() => format!(
-            "the refusal is stored for attempt {}; to have the step evaluated again, use --attempt {next}; the \
-             status is described in docs/reference/transactions.md",
+            "the refusal is stored for attempt {}; to have the step evaluated again, use --attempt {next}",
             next - 1
         ),
         StepError::Refused { .. } => {
@@ -140,14 +139,19 @@ fn failure_of(step: &Step, error: StepError) -> Failure {
 
 /// Prints a transaction with all its steps. If there is none, fails with the latest refusal of its payment or hold.
 async fn show(client: &Client, ledger: u32, id: &Name, global: &GlobalOptions) -> Result<(), Failure> {
-    if let Some(transaction) = client.transactions(ledger).get(id.as_str()).await? {
+    let transactions = client.transactions(ledger);
+    if let Some(transaction) = transactions.get(id.as_str()).await? {
         let view = TransactionView::new(ledger, id, &transaction);
         return output::show(global.output, &view, |_| transaction_text(id, &transaction));
     }
-    let mut message = format!("transaction {id} not found in ledger {ledger}");
-    if let TransactionLookup::Refused(refusal) = client.get_transaction(ledger, id, None).await?.value {
-        message += &format!("; attempt {} was refused with {}", refusal.attempt, refusal.cause);
-    }
+    let message = match transactions.get_refusal(id.as_str()).await? {
+        Some(refusal) => format!(
+            "transaction {id} was refused: {}; nothing is booked, and the latest attempt was number {}",
+            explain_refusal(&refusal),
+            refusal.attempt
+        ),
+        None => format!("transaction {id} not found in ledger {ledger}"),
+    };
     Err(Failure::general(message))
 }
 

@@ -19,7 +19,7 @@ use jangbu_program::{
 use jangbu_raft_store::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// How much of a file one object holds: what an interruption costs at most, and what memory holds of a file.
 pub const PIECE_BYTES: u64 = 8 << 20;
@@ -103,7 +103,9 @@ impl FullBackup {
         let full: FullBackup =
             serde_json::from_slice(record).map_err(|error| repository.damaged(name, &error.to_string()))?;
         if full.format != FORMAT {
-            return Err(repository.damaged(name, &format!("unknown format {}", full.format)));
+            let message =
+                format!("{name} has backup format {}, but this binary reads only format {FORMAT}", full.format);
+            return Err(Failure::general(message).advise("use the version of jangbu that wrote the backup"));
         }
         Ok(full)
     }

@@ -9,20 +9,33 @@ import java.util.Map;
  * {@code null}, 0 or empty lists.
  *
  * @param cause The status with which the attempt was refused.
+ * @param message The refusal in one English sentence, for logs and support staff. Its wording may change, so don't
+ *     parse it.
+ * @param timestamp The time of the refusal.
  * @param attempt The attempt number that was refused. It is absent if the refusal is final because the transaction
  *     was voided first.
  * @param nextAttempt The attempt number to send to have the step re-evaluated. It is absent if no attempts remain.
  * @param item The name of the item that caused the refusal, if applicable.
  * @param accountId The account that caused the refusal, if applicable.
  * @param stepIndex For a group of linked steps, the zero-based position of the step that caused the refusal.
+ * @param limit The lowest or highest value that was allowed. It is present, along with {@code before} and {@code
+ *     after}, if a bound, the account's own limit or a lack of funds caused the refusal.
+ * @param before The value that the limit applies to, such as the account's available balance, before the step or
+ *     its group.
+ * @param after The value that the account would have reached when the step was refused.
  */
 public record StepRefusal(
         String cause,
+        String message,
+        long timestamp,
         int attempt,
         int nextAttempt,
         String item,
         BigInteger accountId,
-        int stepIndex) {
+        int stepIndex,
+        BigInteger limit,
+        BigInteger before,
+        BigInteger after) {
 
     /**
      * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
