@@ -7,9 +7,9 @@ use std::{
 
 use futures_util::future::join_all;
 use jangbu_client::{
-    Account, AccountFlags, AccountId, Action, Amount, Client, ClientConfig, Item, ItemAmount, Portion, RefundItem,
-    Selection, Source, Split, Step, StepError, StepResult, StepStatus, Transaction, TransactionState, Transactions,
-    item_amounts,
+    Account, AccountFlags, AccountId, Action, Amount, Breach, Client, ClientConfig, Item, ItemAmount, Portion,
+    RefundItem, Selection, Source, Split, Step, StepError, StepResult, StepStatus, Transaction, TransactionState,
+    Transactions, item_amounts,
 };
 use jangbu_tests::{Cluster, DEADLINE, Settings, jangbu, replicas_agree, until};
 use serde_json::{Value, json};
@@ -91,9 +91,10 @@ async fn a_caller_that_repeats_its_steps_after_a_crash_learns_the_truth() {
     let new_wallet = AccountId(6);
 
     let paid = orders.with_legs().pay("paid", [fare(600)]).await.unwrap();
-    orders.hold("expiring", [fare(100)], 1).await.unwrap();
     refusal(orders.pay("forgotten", [fare(2_000)]).await);
     refusal(orders.with_attempt(2).pay("forgotten", [fare(2_000)]).await);
+    let stored = orders.get_refusal("forgotten").await.unwrap().unwrap();
+    orders.hold("expiring", [fare(100)], 1).await.unwrap();
     orders.void("overtaken").await.unwrap();
     refusal(orders.pay("early", [top_up(new_wallet, 70)]).await);
 
@@ -115,7 +116,14 @@ async fn a_caller_that_repeats_its_steps_after_a_crash_learns_the_truth() {
     orders.pay("more-funds", [top_up(WALLET, 2_000)]).await.unwrap();
     assert_eq!(refusal(orders.pay("forgotten", [fare(2_000)]).await), (AttemptAlreadyRefused, ExceedsCredits, Some(3)));
     assert_eq!(orders.get("forgotten").await, Ok(None));
+
+    // The refusal keeps its time and numbers, although the nodes have restarted and the balance has changed.
+    let breach = Breach { limit: 0.into(), before: 900.into(), after: (-1_100).into() };
+    assert_eq!(stored.breach.as_deref(), Some(&breach));
+    assert!(stored.timestamp > paid.legs[0].timestamp);
+    assert_eq!(orders.get_refusal("forgotten").await, Ok(Some(stored)));
     orders.with_attempt(3).pay("forgotten", [fare(2_000)]).await.unwrap();
+    assert_eq!(orders.get_refusal("forgotten").await, Ok(None));
     assert_eq!(orders.pay("forgotten", [fare(2_000)]).await.unwrap().status, StepStatus::Exists);
 
     // A hold that its void has overtaken is refused for good.
@@ -262,8 +270,13 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
     let hold = |id: &str, amount: u32| {
         format!("transaction hold {id} --item fare --amount {amount} --from-balance 2 --from 3 --to 4 --code 1")
     };
-    shows(&cluster, CONFLICT, &hold("ride", 9_000), "exceeds_credits, item fare, account 3");
-    shows(&cluster, GENERAL, "transaction show ride", "ride was refused: the available balance of account");
+    shows(&cluster, CONFLICT, &hold("ride", 9_000), "below the limit of 0 (exceeds_credits in item `fare` at 20");
+    shows(
+        &cluster,
+        GENERAL,
+        "transaction show ride",
+        "the available balance of account 3 would have gone from 1000 to",
+    );
     shows(&cluster, CONFLICT, &hold("ride", 800), "use --attempt 2");
     shows(&cluster, CONFLICT, &hold("ride", 9_000), "stored for attempt 1");
     shows(&cluster, SUCCESS, &format!("{} --attempt 2", hold("ride", 800)), "the transaction is held");
