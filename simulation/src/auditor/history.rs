@@ -161,6 +161,7 @@ records! {
     Leg: transaction, step, item, role, index, count, effective_at;
     BookedAmount: name, amount;
     ItemTotal: name, amount, refunded;
+    Breach: limit, before, after;
 }
 
 impl<T: ToJson> ToJson for Vec<T> {
@@ -311,10 +312,10 @@ impl ToJson for StepResult {
 impl ToJson for Refusal {
     fn to_json(&self) -> Value {
         match self {
-            Refusal::Attempt { attempt, cause, step_index, .. } => {
-                object! { attempt: attempt, cause: cause, step_index: step_index }
+            Refusal::Attempt { attempt, cause, timestamp, step_index, .. } => {
+                object! { attempt: attempt, cause: cause, timestamp: timestamp, step_index: step_index }
             }
-            Refusal::Final { cause } => object! { is_final: true, cause: cause },
+            Refusal::Final { cause, timestamp } => object! { is_final: true, cause: cause, timestamp: timestamp },
         }
     }
 }
@@ -322,6 +323,6 @@ impl ToJson for Refusal {
 impl ToJson for Cause {
     fn to_json(&self) -> Value {
         let status = codes::step_status_name(self.status).to_lowercase();
-        object! { status: status, item: self.item, account_id: self.account_id }
+        object! { status: status, item: self.item, account_id: self.account_id, breach: self.breach }
     }
 }

@@ -10,7 +10,9 @@
 //! Not here: which requests were applied, and in which order (`auditor.rs`).
 
 #![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
+#![expect(clippy::result_large_err, reason = "the cause of a refusal is `Copy`, like the other records")]
 
+mod breaches;
 mod conditions;
 mod groups;
 mod legs;

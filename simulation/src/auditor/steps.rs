@@ -6,7 +6,8 @@
 //!   replayed at their time, and must book exactly these legs. If several calls have sent that group, the conditions
 //!   of one of them must hold.
 //! * If it was refused, or was a lone void that found nothing, only a later response shows it. That response is
-//!   accepted if a call with that very group can have had an unanswered attempt by then.
+//!   accepted if a call with that very group can have had an unanswered attempt by then. The refusal's time and
+//!   numbers are taken from that response. The time must not be in the future, and later responses must repeat both.
 //!
 //! Not here: lost responses to accounts and transfers (`unacknowledged.rs`).
 
@@ -69,12 +70,17 @@ impl<'a> Auditor<'a> {
         // The response may show what an unanswered attempt has stored, which the model must learn first.
         if let Some(refusal) = results[0].refusal {
             let keys = Vec::from_iter(members.iter().map(Step::key));
-            self.accept_refusal(call, &keys, refusal);
+            self.accept_refusal(now, call, &keys, refusal);
         }
         for (member, result) in members.iter().zip(results) {
             if result.state == Some(TransactionState::Voided) && result.status != CREATED {
                 self.accept_early_void(call, member.transaction);
             }
+        }
+        if let Some(Refusal::Final { timestamp, .. }) = results[0].refusal
+            && timestamp < now
+        {
+            self.model.assume_given_up_at(members[0].transaction, timestamp);
         }
 
         let mut expected = self.model.create_group(now, members);
@@ -95,7 +101,7 @@ impl<'a> Auditor<'a> {
     pub(super) fn expected_transaction(&mut self, now: u64, call: usize, id: TransactionId, found: &Rows) -> Rows {
         match found {
             Rows::Transaction(TransactionLookup::Refused(refusal)) => {
-                self.accept_refusal(call, &[id.key(StepKind::Pay)], *refusal);
+                self.accept_refusal(now, call, &[id.key(StepKind::Pay)], *refusal);
             }
             Rows::Transaction(TransactionLookup::Found { state: TransactionState::Voided, .. }) => {
                 self.accept_early_void(call, id);
@@ -172,15 +178,18 @@ impl<'a> Auditor<'a> {
         self.unacknowledged.push(TimedWrite { timestamp: now, call });
     }
 
-    /// Accepts a refusal that the response to `call` shows, if an unanswered attempt may have stored it. `keys` and the
-    /// refusal's index have the order of `call`, which may differ from the order of the unanswered attempt.
-    fn accept_refusal(&mut self, call: usize, keys: &[StepKey], refusal: Refusal) {
-        let Refusal::Attempt { attempt, fingerprint, cause, step_index } = refusal else { return };
+    /// Accepts a refusal that the response to `call` shows, if an unanswered attempt may have stored it by the log time
+    /// `now`. `keys` and the refusal's index have the order of `call`, which may differ from that attempt's order.
+    fn accept_refusal(&mut self, now: u64, call: usize, keys: &[StepKey], refusal: Refusal) {
+        let Refusal::Attempt { attempt, fingerprint, cause, timestamp, step_index } = refusal else { return };
+        if timestamp > now {
+            return;
+        }
         let is_refused = |step: &Step| step.attempt == attempt && step.refusal_fingerprint() == fingerprint;
         let candidates = self.unanswered_attempts(keys, self.history[call].answered_ns);
         if let Some(group) = candidates.iter().find(|group| is_refused(&group.members[0])) {
             let at_fault = step_index.and_then(|index| keys.get(usize::from(index)));
-            self.model.store_refusal(group.members, cause, at_fault.copied());
+            self.model.store_refusal(group.members, cause, timestamp, at_fault.copied());
         }
     }
 
@@ -240,11 +249,13 @@ fn describe_amounts(result: &StepResult) -> String {
 fn describe_refusal(result: &StepResult) -> String {
     match result.refusal {
         None => "no refusal".to_owned(),
-        Some(Refusal::Final { cause }) => format!("a final refusal for {}", describe_cause(cause)),
-        Some(Refusal::Attempt { attempt, fingerprint, cause, step_index }) => {
+        Some(Refusal::Final { cause, timestamp }) => {
+            format!("a final refusal at {timestamp} for {}", describe_cause(cause))
+        }
+        Some(Refusal::Attempt { attempt, fingerprint, cause, timestamp, step_index }) => {
             let member = step_index.map_or(String::new(), |index| format!(" in step {index}"));
             let cause = describe_cause(cause);
-            format!("a refusal of attempt {attempt} (fingerprint {fingerprint:x}) for {cause}{member}")
+            format!("a refusal of attempt {attempt} (fingerprint {fingerprint:x}) at {timestamp} for {cause}{member}")
         }
     }
 }
@@ -257,6 +268,9 @@ fn describe_cause(cause: Cause) -> String {
     }
     if let Some(account_id) = cause.account_id {
         text += &format!(" on account {account_id}");
+    }
+    if let Some(Breach { limit, before, after }) = cause.breach {
+        text += &format!(" (from {before} to {after}, with the limit {limit})");
     }
     text
 }

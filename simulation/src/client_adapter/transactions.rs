@@ -206,16 +206,22 @@ fn refusal_in(refusal: &product::StepRefusal) -> Refusal {
         status: refusal.cause.code(),
         item: refusal.item.as_ref().map(name_in),
         account_id: refusal.account_id.map(|id| id.0),
+        breach: refusal.breach.as_deref().map(breach_in),
     };
     if refusal.is_final() {
-        return Refusal::Final { cause };
+        return Refusal::Final { cause, timestamp: refusal.timestamp };
     }
     Refusal::Attempt {
         attempt: refusal.attempt,
         fingerprint: fingerprint_in(refusal.fingerprint),
         cause,
+        timestamp: refusal.timestamp,
         step_index: refusal.step_index,
     }
+}
+
+fn breach_in(breach: &product::Breach) -> Breach {
+    Breach { limit: breach.limit, before: breach.before, after: breach.after }
 }
 
 pub fn step_result_in(result: &product::StepResult) -> StepResult {

@@ -42,7 +42,8 @@ impl Model {
                 Requirement::MaxCredits(max) if account.all_credits() > max.0 => sc::ABOVE_MAX_CREDITS,
                 _ => continue,
             };
-            return Err(cause_of(status, condition));
+            let breach = self.breach_of_bound(account, condition.requirement);
+            return Err(Cause { breach, ..cause_of(status, condition) });
         }
         Ok(())
     }
@@ -50,7 +51,7 @@ impl Model {
 
 /// Returns the cause of a refusal by a condition, which names the account and no item.
 fn cause_of(status: u32, condition: &Condition) -> Cause {
-    Cause { status, item: None, account_id: Some(condition.account_id.0) }
+    Cause { account_id: Some(condition.account_id.0), ..Cause::of_step(status) }
 }
 
 /// Compares the balance `credits - debits` with a bound.

@@ -17,6 +17,7 @@ use crate::auditor::{
 pub(super) struct RefusedGroup {
     members: Vec<Step>,
     cause: Cause,
+    timestamp: u64,
     /// The key of the member that was refused. A skipped group has no such member.
     at_fault: Option<StepKey>,
 }
@@ -70,12 +71,12 @@ impl Model {
     }
 
     /// Stores the refusal of an attempt of a group or a lone step.
-    pub fn store_refusal(&mut self, members: &[Step], cause: Cause, at_fault: Option<StepKey>) {
+    pub fn store_refusal(&mut self, members: &[Step], cause: Cause, timestamp: u64, at_fault: Option<StepKey>) {
         if let [step] = members {
-            self.store_step_refusal(step, cause);
+            self.store_step_refusal(step, cause, timestamp);
             return;
         }
-        let refused = RefusedGroup { members: members.to_vec(), cause, at_fault };
+        let refused = RefusedGroup { members: members.to_vec(), cause, timestamp, at_fault };
         self.refused_groups.insert(group_key(members), refused);
     }
 
@@ -104,7 +105,7 @@ impl Model {
             Ok(legs_by_member) => legs_by_member,
             Err((at_fault, cause)) => {
                 self.roll_back_chain();
-                self.store_refusal(members, cause, Some(at_fault));
+                self.store_refusal(members, cause, now, Some(at_fault));
                 return self.stored_group_answer(members).expect("the refusal was just stored");
             }
         };
@@ -149,6 +150,7 @@ impl RefusedGroup {
             attempt,
             fingerprint: self.members[0].refusal_fingerprint(),
             cause: self.cause,
+            timestamp: self.timestamp,
             step_index: position.map(|position| position as u8),
         };
         Some(GroupAnswer { status, refusal: Some(refusal) })

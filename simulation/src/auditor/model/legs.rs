@@ -146,10 +146,16 @@ impl<'a> Draft<'a> {
             paid += posted;
         }
 
+        let mut last_emptied = None;
         for (index, source) in item.sources.iter().enumerate() {
             let mut given = source.max.map_or(AMOUNT_MAX, |max| max.0).min(wanted - paid);
             if source.up_to_balance {
-                given = given.min(self.available(source.account_id.0));
+                let (credits, debits) = self.credits_and_debits(source.account_id.0);
+                let available = credits.saturating_sub(debits);
+                if available < given {
+                    given = available;
+                    last_emptied = Some(source.account_id.0);
+                }
             }
             // An item of zero would have no leg, so its last source books a leg of zero.
             let records_zero_item = paid == 0 && held.is_empty() && index + 1 == item.sources.len();
@@ -161,10 +167,19 @@ impl<'a> Draft<'a> {
         }
 
         if item.amount != ItemAmount::All && paid < wanted {
-            return Err(sources_insufficient(item));
+            let Some(id) = last_emptied else { return Err(sources_insufficient(item)) };
+            return Err(self.lack_of_funds(item, id, wanted - paid));
         }
         self.add_splits(item, payee.account_id, paid)?;
         Ok(paid)
+    }
+
+    /// Returns the refusal of an item that is `missing` an amount because the source `id` has run out.
+    fn lack_of_funds(&self, item: &Item, id: u128, missing: u128) -> Cause {
+        let (credits, debits) = self.credits_and_debits(id);
+        let shortfall = debits.saturating_sub(credits).saturating_add(missing);
+        let breach = Some(self.model.breach_of_source(id, shortfall));
+        Cause { breach, ..Cause::of_account(sc::SOURCES_INSUFFICIENT, item.name, id) }
     }
 
     /// Refuses an item with its first account that the ledger lacks, in the order of sources, payee and splits.
@@ -214,8 +229,8 @@ impl<'a> Draft<'a> {
         self.model.account(id).filter(|account| account.ledger == self.step.transaction.ledger)
     }
 
-    /// Returns an account's posted credits less its posted and pending debits, after the legs so far, and at least 0.
-    fn available(&self, id: u128) -> u128 {
+    /// Returns an account's posted credits, and its posted and pending debits, after the legs so far.
+    fn credits_and_debits(&self, id: u128) -> (u128, u128) {
         let account = self.account(id).expect("the item's accounts exist");
         let mut credits = account.credits_posted;
         let mut debits = account.debits_posted + account.debits_pending;
@@ -229,7 +244,7 @@ impl<'a> Draft<'a> {
                 credits = credits.saturating_add(moved);
             }
         }
-        credits.saturating_sub(debits)
+        (credits, debits)
     }
 
     /// Adds the legs of a refund of `items`, in the reverse order of their booking. An item of zero gets no leg.
@@ -281,7 +296,7 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Returns the refusal of an item whose sources give too little. It names the last source.
+/// Returns the refusal of an item whose sources give too little, without numbers. It names the last source.
 fn sources_insufficient(item: &Item) -> Cause {
     let account_id = item.sources.last().map(|source| source.account_id.0);
     Cause { account_id, ..Cause::of_item(sc::SOURCES_INSUFFICIENT, item.name) }

@@ -3,8 +3,8 @@
 //! The product derives everything from legs. This model instead keeps a record of each transaction, with the whole
 //! body of each step and one refunded sum for each item.
 //!
-//! Not here: which legs a step has (`legs.rs`), what its conditions require (`conditions.rs`), and
-//! linked steps (`groups.rs`).
+//! Not here: which legs a step has (`legs.rs`), what its conditions require (`conditions.rs`), a refusal's
+//! numbers (`breaches.rs`), and linked steps (`groups.rs`).
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,8 @@ pub(super) struct Transaction {
     refused: BTreeMap<StepKey, RefusedStep>,
     /// Whether a void came before any payment or hold was booked.
     is_given_up: bool,
+    /// The time of that void. If its response was lost, the time is unknown until a refusal shows it.
+    given_up_at: Option<u64>,
     /// The sum of each item's refunds.
     refunded: BTreeMap<Name, u128>,
 }
@@ -35,6 +37,7 @@ struct BookedStep {
 struct RefusedStep {
     step: Step,
     cause: Cause,
+    timestamp: u64,
 }
 
 /// The answer to a step whose key has legs.
@@ -80,8 +83,14 @@ impl Transaction {
     }
 
     fn refusal(&self, key: StepKey) -> Option<Refusal> {
-        let RefusedStep { step, cause } = self.refused.get(&key)?;
-        Some(Refusal::Attempt { attempt: step.attempt, fingerprint: step.fingerprint, cause: *cause, step_index: None })
+        let RefusedStep { step, cause, timestamp } = self.refused.get(&key)?;
+        Some(Refusal::Attempt {
+            attempt: step.attempt,
+            fingerprint: step.fingerprint,
+            cause: *cause,
+            timestamp: *timestamp,
+            step_index: None,
+        })
     }
 
     pub(super) fn add_booked(&mut self, step: &Step, legs: Vec<Transfer>) {
@@ -108,11 +117,12 @@ impl Transaction {
             return Some(StepResult::new(status, state, None, legs));
         }
         if self.is_given_up && matches!(step.kind(), StepKind::Pay | StepKind::Hold) {
-            let refusal = Some(Refusal::Final { cause: Cause::of_step(sc::TRANSACTION_VOIDED) });
+            let cause = Cause::of_step(sc::TRANSACTION_VOIDED);
+            let refusal = Some(Refusal::Final { cause, timestamp: self.given_up_at.unwrap_or(0) });
             return Some(StepResult::new(sc::TRANSACTION_VOIDED, state, refusal, Vec::new()));
         }
 
-        let RefusedStep { step: refused, cause } = self.refused.get(&step.key())?;
+        let RefusedStep { step: refused, cause, .. } = self.refused.get(&step.key())?;
         if step.attempt > refused.attempt {
             return None;
         }
@@ -139,6 +149,7 @@ impl Model {
             let comes_first = state.is_none();
             if comes_first {
                 transaction.is_given_up = true;
+                transaction.given_up_at = Some(now);
             }
             let status = if comes_first { CREATED } else { tc::EXISTS };
             return StepResult::new(status, transaction.state(end), None, Vec::new());
@@ -152,7 +163,7 @@ impl Model {
                 StepResult::new(CREATED, transaction.state(end), None, legs)
             }
             Err(cause) => {
-                transaction.refused.insert(step.key(), RefusedStep { step: step.clone(), cause });
+                transaction.refused.insert(step.key(), RefusedStep { step: step.clone(), cause, timestamp: now });
                 StepResult::new(cause.status, state, transaction.refusal(step.key()), Vec::new())
             }
         }
@@ -171,15 +182,20 @@ impl Model {
     }
 
     /// Stores the refusal of an attempt that left no other trace.
-    pub(super) fn store_step_refusal(&mut self, step: &Step, cause: Cause) {
+    pub(super) fn store_step_refusal(&mut self, step: &Step, cause: Cause, timestamp: u64) {
         let transaction = self.transactions.entry(step.transaction).or_default();
-        transaction.refused.insert(step.key(), RefusedStep { step: step.clone(), cause });
+        transaction.refused.insert(step.key(), RefusedStep { step: step.clone(), cause, timestamp });
     }
 
     /// Records a void that left no other trace. Does nothing if the transaction has legs.
     pub fn assume_given_up(&mut self, id: TransactionId) {
         let transaction = self.transactions.entry(id).or_default();
         transaction.is_given_up = transaction.booked.is_empty();
+    }
+
+    /// Records the time of a void that left no other trace. Does nothing if that time is already known.
+    pub fn assume_given_up_at(&mut self, id: TransactionId, timestamp: u64) {
+        self.transactions.entry(id).or_default().given_up_at.get_or_insert(timestamp);
     }
 
     /// Returns what a read at log time `now` finds under a transaction's id.
@@ -225,7 +241,8 @@ impl Model {
         for transfer in &legs {
             if let Err(status) = self.apply_transfer(transfer.timestamp, transfer) {
                 let item = transfer.leg.map(|leg| leg.item);
-                return Err(Cause { status, item, account_id: account_at_fault(status, transfer) });
+                let account_id = account_at_fault(status, transfer);
+                return Err(Cause { status, item, account_id, breach: self.breach_of_leg(status, transfer) });
             }
         }
         self.check_bounds(step)?;

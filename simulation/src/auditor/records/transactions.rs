@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, fmt};
 
 use super::{
-    AccountId, Condition, ItemAmount, LegRole, Source, Split, Text, TransactionState, Transfer, transfer_flags,
+    AccountId, Condition, ItemAmount, LegRole, SignedAmount, Source, Split, Text, TransactionState, Transfer,
+    transfer_flags,
 };
 
 /// The most legs of a step, and the nanoseconds of log time that each step takes.
@@ -214,34 +215,45 @@ pub struct Cause {
     pub status: u32,
     pub item: Option<Name>,
     pub account_id: Option<u128>,
+    pub breach: Option<Breach>,
+}
+
+/// The limit that a refused step would have crossed, and the account's value before and after the step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Breach {
+    pub limit: SignedAmount,
+    /// For a member of a group, this is the value before the whole group.
+    pub before: SignedAmount,
+    pub after: SignedAmount,
 }
 
 impl Cause {
     pub fn of_step(status: u32) -> Cause {
-        Cause { status, item: None, account_id: None }
+        Cause { status, item: None, account_id: None, breach: None }
     }
 
     pub fn of_item(status: u32, item: Name) -> Cause {
-        Cause { status, item: Some(item), account_id: None }
+        Cause { item: Some(item), ..Cause::of_step(status) }
     }
 
     pub fn of_account(status: u32, item: Name, account_id: u128) -> Cause {
-        Cause { status, item: Some(item), account_id: Some(account_id) }
+        Cause { account_id: Some(account_id), ..Cause::of_item(status, item) }
     }
 }
 
-/// A stored refusal.
+/// A stored refusal. Its timestamp is the first nanosecond of the step or group that stored it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     Attempt {
         attempt: u32,
         fingerprint: Fingerprint,
         cause: Cause,
+        timestamp: u64,
         /// The position of the refused member in the group that gets this answer. A lone step has none.
         step_index: Option<u8>,
     },
     /// A void came first, so no attempt of the payment or hold can succeed.
-    Final { cause: Cause },
+    Final { cause: Cause, timestamp: u64 },
 }
 
 /// The response to one step.

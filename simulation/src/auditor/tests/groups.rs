@@ -91,6 +91,25 @@ fn a_refusal_binds_its_attempt_of_the_group_in_any_order() {
 }
 
 #[test]
+fn a_refusal_must_have_its_time_and_the_value_before_the_whole_group() {
+    let violated_by = |before: i128, timestamp: u64| {
+        let mut run = run_with_lost_response(&[top_up(3, 1)], &[top_up(1, 5), hold(2, 8)]);
+        let Answer::Written { steps, .. } = &mut run.history[2].answer else { panic!("the group is answered") };
+        for result in steps {
+            let Some(Refusal::Attempt { cause, timestamp: shown, .. }) = &mut result.refusal else {
+                panic!("the group is refused")
+            };
+            cause.breach = Some(Breach { limit: 0_i128.into(), before: before.into(), after: (-2_i128).into() });
+            *shown = timestamp;
+        }
+        violated(&run)
+    };
+    assert_eq!(violated_by(1, 2_000), NO_VIOLATIONS);
+    assert_eq!(violated_by(6, 2_000), ["every_result_is_right"], "the wallet has 6 only after the first member");
+    assert_eq!(violated_by(1, 2_001), ["every_result_is_right"]);
+}
+
+#[test]
 fn members_of_a_refused_group_book_alone_and_are_then_reported() {
     let mut model = model();
     let members = [top_up(1, 5), hold(2, 6)];

@@ -73,6 +73,19 @@ fn an_item_that_finds_nothing_refuses_only_a_step_that_moves_nothing() {
 }
 
 #[test]
+fn a_lack_of_funds_names_the_source_that_ran_out() {
+    let mut model = model();
+    model.create_transfers(20, &[pay(1, 1, 3, 4)]);
+    let wallet = Source { account_id: AccountId(3), max: None, up_to_balance: true };
+    let subsidy = Source { account_id: AccountId(1), max: Some(Amount(1)), up_to_balance: false };
+
+    let refused = model.create_step(100, &step(Action::Pay(vec![Item { sources: vec![wallet, subsidy], ..fare(7) }])));
+    let Some(Refusal::Attempt { cause, .. }) = refused.refusal else { panic!("the payment is refused") };
+    let breach = Some(Breach { limit: 0_i128.into(), before: 4_i128.into(), after: (-2_i128).into() });
+    assert_eq!(cause, Cause { breach, ..Cause::of_account(sc::SOURCES_INSUFFICIENT, 1, 3) });
+}
+
+#[test]
 fn a_refund_skips_items_of_zero_but_must_move_money() {
     let mut model = model();
     model.create_step(100, &step(Action::Pay(vec![fare(5), Item { name: 2, ..fare(0) }])));
