@@ -106,7 +106,7 @@ async fn dates_are_kept_and_given_up_only_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_imported_and_reconciled_on_their_local_days_in_summer_and_winter() {
+async fn rows_are_imported_on_their_local_days_in_summer_and_winter() {
     let cluster = one_node().await;
     let dated = |times: &[&str]| {
         let rows: Vec<String> = times.iter().zip(11..).map(|(time, id)| format!("{id},1,2,5,1,1,{time}")).collect();
@@ -121,15 +121,6 @@ async fn rows_are_imported_and_reconciled_on_their_local_days_in_summer_and_wint
     import(SUCCESS, &cluster, ACCOUNTS, &dated(&times), berlin);
     let until_july = read(&cluster, "account history 2 --until 2024-06-30T23:59:59+02:00");
     assert_eq!(until_july.as_array().expect("a list").len(), 3);
-
-    // The first day has 23 hours, and the second has 25.
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let statement = directory.path().join("statement.csv");
-    for (day, rows) in [("2024-03-31", "11,5\n"), ("2024-10-27", "14,5\n15,5\n")] {
-        fs::write(&statement, format!("Id,Amount\n{rows}")).expect("a file");
-        let options = format!("--account 2 --day {day} {berlin} --map id=Id --map signed_amount=Amount");
-        run(SUCCESS, &cluster, &format!("reconcile {} {options}", statement.display()));
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

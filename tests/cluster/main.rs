@@ -38,7 +38,6 @@
 //!     import                 an import of CSV creates all rows or none, keeps their dates, and can be repeated
 //!     tlog                   the transparency log works in a bucket, and a full audit finds an altered old event
 //!     balances               balances as of a time are exact while writes go on
-//!     bank_statement         every difference between an account and a bank's statement is named
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     transactions           a step is booked once and reported truly, also after a crash and in a failover
 //!     older_version          files that an older binary wrote are read as before
@@ -59,7 +58,6 @@ mod access_control;
 mod backup;
 mod bad_blocks;
 mod balances;
-mod bank_statement;
 mod checker;
 mod chosen_ids;
 mod cli;

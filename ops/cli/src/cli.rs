@@ -119,7 +119,7 @@ pub enum Command {
     /// Migrate a live ledger from PostgreSQL or CSV: assess, run, cutover, failback.
     #[command(subcommand)]
     Migrate(migrate::Command),
-    /// Compare the ledger with a migration source, or an account with a bank statement.
+    /// Compare the ledger with a migration source.
     Reconcile(reconcile::Arguments),
     /// Export a consistent view of accounts, transfers and postings as CSV or Parquet.
     Export(export::Arguments),

@@ -13,7 +13,7 @@ use jangbu_formats::import::{
 use jangbu_program::{failure::Failure, interruption, progress, time_zone::TimeZone};
 
 /// How to read a CSV file.
-#[derive(Clone, Debug, Default, PartialEq, Args)]
+#[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Reading CSV")]
 pub struct ReadingOptions {
     /// Read a transfer field from a column, as FIELD=COLUMN. Can be repeated.

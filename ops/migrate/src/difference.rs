@@ -34,10 +34,6 @@ pub enum DifferenceKind {
     Invalid,
     /// An account's pending debits differ.
     Held,
-    /// A statement's rows and the transfers could be paired in several ways.
-    Ambiguous,
-    /// Only one side has booked a recent payment. This is listed, but is not an error.
-    InTransit,
 }
 
 impl fmt::Display for DifferenceKind {
@@ -49,8 +45,6 @@ impl fmt::Display for DifferenceKind {
             Self::Balance => "balance",
             Self::Invalid => "invalid",
             Self::Held => "held",
-            Self::Ambiguous => "ambiguous",
-            Self::InTransit => "in_transit",
         })
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!     import              `jangbu import`: from CSV files
 //!     migrate             `jangbu migrate`: from a source that stays in use, by the steps of `import`
-//!     reconcile           `jangbu reconcile`: compares the ledger with a source or a bank's statement
+//!     reconcile           `jangbu reconcile`: compares the ledger with a migration's source
 //! ```
 //!
 //! The commands share these modules, none of which imports a command:

@@ -45,7 +45,7 @@ use crate::{
 };
 
 /// The reason that is reported for a file that has only a header.
-pub const NO_ROWS: &str = "no row follows the header";
+const NO_ROWS: &str = "no row follows the header";
 
 /// The valid accounts and transfers of a source, and the problems of its other rows.
 pub struct Extract {
