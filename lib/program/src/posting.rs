@@ -28,6 +28,8 @@ pub struct Posting<'a> {
     pub is_refund: bool,
     /// The reference of the transfer, which is empty if it has none.
     pub reference: &'a str,
+    /// The memo of the transfer, which is empty if it has none.
+    pub memo: &'a str,
     /// The transaction, step, item and role, if the transfer is a leg.
     pub leg: Option<&'a Leg>,
 }
@@ -53,6 +55,7 @@ impl<'a> Posting<'a> {
             counter_account_id: transfer.credit_account_id,
             is_refund: transfer.flags.contains(TransferFlags::REFUND),
             reference: transfer.text.reference(),
+            memo: transfer.text.memo(),
             leg: transfer.text.leg(),
         };
         let credit = Posting {

@@ -10,7 +10,7 @@ use super::columns::{Column, Kind, Row, TextColumn, leg_text};
 /// A posting that owns its text, so that a writer can buffer it.
 #[derive(Clone)]
 pub struct PostingRow {
-    /// The posting without its reference and its leg, which are in `text`.
+    /// The posting without its reference, its memo and its leg, which are in `text`.
     posting: Posting<'static>,
     text: Text,
 }
@@ -19,7 +19,7 @@ impl PostingRow {
     /// Returns the rows of a transfer: two, or none if it has moved no money.
     pub fn of(event_number: u64, transfer: &Transfer) -> impl Iterator<Item = PostingRow> {
         Posting::of(event_number, transfer).into_iter().flatten().map(|posting| PostingRow {
-            posting: Posting { reference: "", leg: None, ..posting },
+            posting: Posting { reference: "", memo: "", leg: None, ..posting },
             text: transfer.text.clone(),
         })
     }
@@ -46,6 +46,7 @@ impl Row for PostingRow {
 
     const TEXT_COLUMNS: &'static [TextColumn<PostingRow>] = &[
         TextColumn { name: "reference", get: |row| row.text.reference().into() },
+        TextColumn { name: "memo", get: |row| row.text.memo().into() },
         TextColumn { name: "transaction_id", get: |row| leg_text(&row.text, |leg| leg.transaction_id.as_str()) },
         TextColumn { name: "step", get: |row| leg_text(&row.text, |leg| leg.step.name()) },
         TextColumn { name: "item", get: |row| leg_text(&row.text, |leg| leg.item.as_str()) },

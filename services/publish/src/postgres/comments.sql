@@ -10,6 +10,7 @@ COMMENT ON TABLE account_codes IS 'The account types defined in the names file.'
 COMMENT ON TABLE transfer_codes IS 'The transfer types defined in the names file.';
 COMMENT ON TABLE account_names IS 'The well-known accounts defined in the names file.';
 COMMENT ON VIEW postings IS 'One side of a posted transfer. The amounts for an account sum to its balance.';
+COMMENT ON VIEW zero_payments IS 'Each payment of 0, such as the note of a decline. These payments have no postings.';
 COMMENT ON VIEW account_details IS 'Each account, with its names and its currency.';
 COMMENT ON VIEW posting_details IS 'Each posting, with its days, names and currency. Most reports start here.';
 COMMENT ON VIEW order_postings IS 'The postings of each order, including posts and refunds. Filter by order_id.';

@@ -23,7 +23,7 @@ use super::{
 use crate::source::{ALL_LEDGERS, describe_ledger};
 
 /// The version of `schema.sql`, and of the rows in it.
-const FORMAT: i32 = 4;
+const FORMAT: i32 = 5;
 
 /// PostgreSQL would cut a longer name.
 const NAME_BYTES_MAX: usize = 63;

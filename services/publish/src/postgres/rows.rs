@@ -154,7 +154,7 @@ fn expiry(event: &ChangeEvent) -> Row {
 pub(super) const POSTINGS: Table = Table {
     name: "postings",
     columns: "event_number, account_id, amount, ledger, code, booked_at, booked_at_ns, effective_at, effective_at_ns, \
-        transfer_id, counter_account_id, is_refund, reference, transaction_id, step, item, role",
+        transfer_id, counter_account_id, is_refund, reference, memo, transaction_id, step, item, role",
     key: &[KeyType::Integer, KeyType::Text],
 };
 
@@ -185,6 +185,7 @@ fn posting(posting: &Posting<'_>) -> Row {
         value(posting.counter_account_id.0),
         boolean(posting.is_refund),
         optional(posting.reference),
+        optional(posting.memo),
         posting.leg.and_then(|leg| value(leg.transaction_id.as_str())),
         posting.leg.and_then(|leg| value(leg.step.name())),
         posting.leg.and_then(|leg| optional(leg.item.as_str())),

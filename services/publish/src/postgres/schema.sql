@@ -147,6 +147,7 @@ SELECT
     counter_account_id,
     kind = 'refund' AS is_refund,
     reference,
+    memo,
     transaction_id,
     step,
     item,
@@ -159,6 +160,28 @@ FROM (
     FROM transfers
 ) AS sides
 WHERE kind IN ('transfer', 'post', 'refund') AND amount > 0;
+
+-- Payments of 0 make no postings. Applications book them as notes, for example of a decline.
+--
+-- A free item also has a leg of 0, which isn't listed if the rest of its transaction has an amount.
+
+CREATE VIEW zero_payments AS
+SELECT
+    ledger,
+    event_number,
+    id,
+    debit_account_id,
+    credit_account_id,
+    code,
+    reference,
+    memo,
+    transaction_id,
+    booked_at
+FROM transfers AS payments
+WHERE kind = 'transfer' AND amount = 0 AND NOT EXISTS (
+    SELECT FROM transfers AS legs
+    WHERE legs.ledger = payments.ledger AND legs.transaction_id = payments.transaction_id AND legs.amount > 0
+);
 
 -- Accounts and postings with their names, days and units.
 
@@ -304,6 +327,7 @@ SELECT
     amount,
     code,
     reference,
+    memo,
     transaction_id,
     item,
     booked_at,
