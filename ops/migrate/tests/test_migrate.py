@@ -887,19 +887,17 @@ class Reconcile(Case):
         bank.sql("UPDATE wallets SET flags = NULL")
         self.assertEqual(named(bank.reconcile(code=3)), [("different", 50, "flags")])
 
-    def test_a_statement_that_differs_only_in_sign_gets_a_hint(self):
-        bank = self.bank(payments=0)
-        bank.sql(
-            "INSERT INTO wallets VALUES (1, true, -5), (2, false, 5); INSERT INTO payments VALUES (1, 1, 2, 5, '2020-01-02 12:00Z')"
-        )
-        bank.copy()
-        for amount, is_hinted in [(500, True), (499, False)]:
-            (bank.directory / "bank.csv").write_text(f"Amount\n{amount}\n")
-            options = "--account 1 --day 2020-01-02 --time-zone UTC --map signed_amount=Amount".split()
-            self.assertEqual(
-                "with --debit-normal" in bank.command("jangbu", "reconcile", "bank.csv", *options, code=3).stderr,
-                is_hinted,
-            )
+    def test_differences_are_written_through_a_link_only_if_the_user_names_it(self):
+        bank = self.copied_bank()
+        bank.sql("SELECT apply_payment(101, 2, 3, 1)")
+        target = bank.directory / "backup.key"
+        target.touch()
+        for options, is_written in [([], False), (["--out", "differences.csv"], True)]:
+            (bank.directory / "differences.csv").unlink(missing_ok=True)
+            (bank.directory / "differences.csv").symlink_to(target)
+            bank.reconcile("--wait", "100ms", *options, code=3)
+            self.assertEqual(len(listed(bank)), 3)
+            self.assertEqual("missing" in target.read_text(), is_written)
 
     def test_a_clean_run_empties_the_differences_of_an_earlier_one(self):
         bank = self.copied_bank()

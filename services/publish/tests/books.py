@@ -3,7 +3,9 @@
 import decimal
 import itertools
 import json
+import re
 
+from documents import read_guide, section
 from harness import run, wait_for
 from postgresql import PASSWORD, postgres
 from sinks import Publishing
@@ -59,6 +61,15 @@ class Books(Publishing):
 
     def count(self, rows):
         return int(self.sql(f"SELECT count(*) FROM {rows}")[0])
+
+    def reconcile(self, rows, **variables):
+        """Runs the reporting guide's query on a statement with these rows, and returns the differences."""
+        (self.directory / "statement.csv").write_text("\n".join(["day,reference,amount", *rows]))
+        guide = section(read_guide("reporting.md"), "Reconcile with a bank statement")
+        query = re.search(r"^```sql\n(.*?)^```", guide, re.M | re.S)[1]
+        for name, value in variables.items():
+            query = re.sub(rf"(?<=set {name} ).*", str(value), query)
+        return self.sql(f"\\cd {self.directory}\n{query}")
 
     def wait_for_rows(self, table, count, *publishers):
         """Waits until a table of the copy has at least so many rows. None of the publishers may end meanwhile."""

@@ -35,7 +35,7 @@ def book_each_kind_of_event(books):
     for account in RIDER, DRIVER, FEES:
         jangbu(f"account create --id {account} --ledger 978 --code 1")
     route = f"--from {RIDER} --to {DRIVER} --ledger 978 --code 3"
-    jangbu(f"transfer create {route} --id 1 --amount {LARGE} --reference '사과, \"3\"'")
+    jangbu(f"transfer create {route} --id 1 --amount {LARGE} --reference '사과, \"3\"' --memo 007")
     jangbu(f"transfer create {route} --id 2 --amount 0")
     jangbu(f"transfer create {route} --id 3 --amount 500 --pending")
     jangbu("transfer post 3 --id 4 --amount 400")

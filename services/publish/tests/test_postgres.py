@@ -139,6 +139,34 @@ class Contents(Case):
         self.assertCountEqual(cursors, [event["cursor"] for event in books.events()])
         self.assert_balances_are_the_ledgers()
 
+    def test_the_views_have_memos_and_list_payments_of_zero(self):
+        books = self.open_shop()
+        books.create("accounts", [account(101)])
+        steps = [
+            step("pay", "decline", items=[item(0, to="101")], memo="over the daily limit"),
+            step("pay", "lunch", items=[item(9), item(0, name="water", to="101")], memo="with a free item"),
+            step("hold", "hotel", items=[item(0, to="101")], hold={}, memo="card check"),
+            step("pay", "decline-of-another-card", items=[item(0)]),
+        ]
+        books.create("steps", steps)
+        books.create("transfers", [transfer(1, 0, payee="101", memo="frozen"), transfer(2, 5, payee="101")])
+        books.copy()
+
+        for view in ("postings", "posting_details", "order_postings"):
+            self.assert_rows(f"SELECT DISTINCT memo FROM {view} WHERE transaction_id = 'lunch'", "with a free item")
+        self.assert_rows("SELECT memo FROM open_holds", "card check")
+        books.verify()
+
+        reference = (ROOT / "docs/reference/sql.md").read_text("utf-8")
+        declines = re.search(r"^SELECT .* FROM jangbu.zero_payments[^;]*", reference, re.M)[0]
+        self.assertEqual([row["memo"] for row in books.rows(declines)], ["over the daily limit", "frozen"])
+        # With enough other rows, PostgreSQL chooses the account's index by itself.
+        books.create("transfers", [transfer(id, 0) for id in range(3, 1000)])
+        books.copy()
+        plan = books.sql(f"ANALYZE transfers; EXPLAIN {declines}")
+        self.assertRegex("\n".join(plan), "Index Cond: .*credit_account_id = '101'")
+        self.assertNotIn("Seq Scan", "\n".join(plan))
+
     def test_the_security_guide_lists_what_a_leaked_token_has_booked(self):
         books = self.open_shop()
         books.jangbu("token", "create", "shop", "--role", "writer", "--ledgers", "all", "--out", "shop.token")

@@ -346,6 +346,16 @@ class NewClusterId(Shop):
         book_lost_requests(self.enterContext(self.common.connect("rebooking")))
         self.assertEqual(self.missing_records(code=1), [])  # grep exits with 1 if it selects no line
 
+        # The bank's statement also has a deposit that neither list shows.
+        books.copy("--rewind-to", re.search(r"--rewind-to (\d+-\d+)", books.copy(code=7))[1])
+        deposits = books.sql(f"""
+            SELECT booked_day, coalesce(reference, transaction_id, transfer_id), -amount FROM posting_details
+            WHERE account_id = '{bank}' AND transfer_id <> '9001'""")
+        [day] = books.sql("SELECT max(booked_day) FROM posting_details")
+        statement = [*deposits, f"{day},9001,1000", f"{day},9002,500"]
+        differences = books.reconcile(statement, ledger=LEDGER, account=bank, first_day=day, last_day=day)
+        self.assertEqual(differences, [f"{day},9002,500,,missing from the ledger"])
+
     def follow(self, heading, code=0, **variables):
         """Runs the commands in a section of the rebooking guide, with free ports."""
         script = re.sub(r":7601\b", f":{free_port()}", commands(section(REBOOKING, heading)))

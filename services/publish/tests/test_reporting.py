@@ -156,6 +156,67 @@ def book_orders(books, ledger):
     put("backdated/refunds/1", items=[dict(amount="70")], effective_at=str(DAY_ENDS["2025-11-02"] + 1))
 
 
+class Reconciliation(unittest.TestCase):
+    def test_the_guides_query_lists_exactly_the_planted_differences(self):
+        books = self.enterContext(Books())
+        books.create("accounts", [dict(id=id, ledger=978, code=1) for id in ("1", "2", "3")])
+
+        def pay(id, day, reference, **fields):
+            """Books a deposit of 10.00 today, which takes effect half an hour into this day of 2025 in Berlin."""
+            item = dict(amount="1000", code=1, sources=[dict(account_id="1")], to="2") | fields
+            effective_at = str(nanoseconds(f"2025-{day}T00:30+01:00"))
+            step = dict(ledger=978, transaction_id=id, step="pay", reference=reference, effective_at=effective_at)
+            books.create("steps", [step | dict(items=[item])])
+
+        pay("1", "11-10", "booked-late")
+        pay("2", "10-30", "dated-into-the-period")
+        pay("3", "11-30", "dated-out-of-the-period")
+        pay("4", "10-31", "before-the-period")
+        splits = [dict(account_id="3", code=5, share="1/10")]
+        pay("5", "11-11", "with-splits", sources=[dict(account_id="2")], to="1", splits=splits)
+        pay("without-reference", "11-12", "")
+        pay("6", "11-01", "only-booked")
+        pay("7", "11-14", "other-amount")
+        pay("8", "11-15", "other-day")
+        pay("9", "11-16", "listed-twice")
+        pay("10", "11-17", "booked-twice", amount="500")
+        pay("11", "11-17", "booked-twice", amount="500")
+        transfer = dict(debit_account_id="1", credit_account_id="2", amount="1000", ledger=978, code=1)
+        transfer |= dict(reference="sent-twice", flags=["backdated"], effective_at=str(DAY_ENDS["2025-11-03"]))
+        books.create("transfers", [transfer | dict(id=id) for id in ("1", "2")])
+        names = 'time_zone = "Europe/Berlin"\nledgers.978 = { currency = "EUR", decimals = 2 }'
+        (books.directory / "names.toml").write_text(names)
+        books.copy("--names", "names.toml")
+
+        rows = [
+            "2025-11-10,booked-late,10.00",
+            "2025-11-01,dated-into-the-period,10.00",
+            "2025-12-02,dated-out-of-the-period,10.00",
+            "2025-12-01,after-the-period,10.00",
+            "2025-11-11,with-splits,-9.00",
+            "2025-11-12,without-reference,10.00",
+            "2025-11-13,only-listed,10.00",
+            "2025-11-14,other-amount,10.01",
+            "2025-11-18,other-day,10.00",
+            "2025-11-16,listed-twice,5.00",
+            "2025-11-16,listed-twice,5.00",
+            "2025-11-17,booked-twice,10.00",
+            "2025-11-04,sent-twice,10.00",
+            "2025-11-19,,3.00",
+        ]
+        expected = [
+            "2025-11-01,only-booked,,10.00,missing from the file",
+            "2025-11-04,sent-twice,10.00,20.00,duplicate in the ledger",
+            "2025-11-13,only-listed,10.00,,missing from the ledger",
+            "2025-11-14,other-amount,10.01,10.00,different amounts",
+            "2025-11-15,other-day,10.00,10.00,different days",
+            "2025-11-16,listed-twice,10.00,10.00,duplicate in the file",
+            "2025-11-17,booked-twice,10.00,10.00,duplicate in the ledger",
+            "2025-11-19,,3.00,,missing from the ledger",
+        ]
+        self.assertEqual(books.reconcile(rows), expected)
+
+
 class Views(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -232,7 +293,7 @@ class Views(unittest.TestCase):
             SELECT format('%s.%s %s', relname, attname, format_type(atttypid, atttypmod))
             FROM pg_attribute JOIN pg_class ON pg_class.oid = attrelid
             WHERE relnamespace = 'jangbu'::regnamespace AND attnum > 0
-                AND (relkind = 'v' OR attname IN ('caught_up_at', 'time_zone'))
+                AND (relkind = 'v' OR relkind = 'r' AND attname IN ('caught_up_at', 'time_zone'))
             ORDER BY relname, attname""")
         released = RELEASED_COLUMNS.read_text().splitlines()
         self.assertTrue(released)
