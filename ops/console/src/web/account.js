@@ -272,13 +272,20 @@ function description(id, transfer) {
   return html`${link} <span class="party">${side} ${other}</span>${transactionLine(transfer)}${texts(transfer)}`;
 }
 
-function movement(account, { transfer, balance_after: balance }) {
+/** Renders a statement's amount cell. A payment of 0 is a note, such as a decline, and must not look like money. */
+function amountCell(account, transfer) {
+  if (controlOf(transfer)) return html`<td></td>`;
+  if (transfer.amount === "0") return html`<td class="number unmoved">${t("total.none")}</td>`;
   const isOut = isOutgoing(account, transfer);
-  const sum = controlOf(transfer) ? "" : `${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}`;
+  const sum = `${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}`;
+  return html`<td class="number ${isOut ? "out" : "in"}">${sum}</td>`;
+}
+
+function movement(account, { transfer, balance_after: balance }) {
   return html`<tr>
     <td class="quiet">${time(transfer.timestamp)}</td>
     <td>${description(account.id, transfer)}</td>
-    <td class="number ${isOut ? "out" : "in"}">${sum}</td>
+    ${amountCell(account, transfer)}
     <td class="number">${money(shownBalance(balance, account.code), transfer.ledger)}</td>
   </tr>`;
 }

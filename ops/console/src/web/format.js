@@ -34,9 +34,14 @@ export const hasMessage = (key) => key in LANGUAGES[language];
 
 /** Returns the message `key` in the current language, with each `{name}` replaced from `values`. */
 export function t(key, values = {}) {
+  return messageParts(key, values).join("");
+}
+
+/** Returns the parts that `t` joins. A template can render them even if a value is markup, such as a link. */
+export function messageParts(key, values) {
   const message = LANGUAGES[language][key];
   if (message === undefined) throw new Error(`there is no message ${key}`);
-  return message.replace(/\{(\w+)\}/g, (_, name) => values[name] ?? "");
+  return message.split(/\{(\w+)\}/).map((part, index) => (index % 2 ? values[part] : part));
 }
 
 // --- ids

@@ -2,12 +2,45 @@
 
 import { html, nothing } from "./lit-html.js";
 import { booking, netTotal, payersTotals, shares, sum, totalLine } from "./flows.js";
-import { dateTime, ledgerName, milliseconds, money, movesMoney, reason, t } from "./format.js";
+import {
+  dateTime,
+  isDebitSide,
+  ledgerName,
+  messageParts,
+  milliseconds,
+  money,
+  movesMoney,
+  reason,
+  t,
+} from "./format.js";
 import { accountLink, amount, facts, reading, shown, staleness, transactionAddress } from "./parts.js";
+
+/** For each cause of a refusal that has numbers, the message that explains them. */
+const BREACH_MESSAGES = {
+  below_min_balance: "breach.balance_below",
+  exceeds_credits: "breach.balance_below",
+  sources_insufficient: "breach.balance_below",
+  above_max_balance: "breach.balance_above",
+  exceeds_debits: "breach.balance_above",
+  above_max_debits: "breach.debits",
+  above_max_credits: "breach.credits",
+};
+
+/** The balance of a debit-side account is shown negated, which turns a lower limit into an upper limit. */
+const NEGATED_MESSAGES = {
+  "breach.balance_below": "breach.balance_above",
+  "breach.balance_above": "breach.balance_below",
+};
 
 export function transactionPage(page) {
   const [ledger, id] = page.parameter.split("/");
-  const details = reading(page, () => page.call(`ledgers/${ledger}/transaction?id=${encodeURIComponent(id)}`));
+  const details = reading(page, async () => {
+    const transaction = await page.call(`ledgers/${ledger}/transaction?id=${encodeURIComponent(id)}`);
+    if (!transaction.refusal?.limit) return transaction;
+    // The account's code determines the sign of the balances in the refusal.
+    const { account } = await page.call(`find/${transaction.refusal.account_id}`);
+    return { ...transaction, accountCode: account?.code };
+  });
   page.title(`${t("transaction")} ${id}`);
   details.load();
   return () => {
@@ -28,7 +61,7 @@ function outcome(transaction) {
   if (state !== "posted") return { style: state === "held" ? "held" : "", key: `transaction.${state}` };
   if (transaction.is_cut) return { style: "", key: "transaction.many_refunds" };
   const { total, refunded, rest } = totals(transaction);
-  if (total === 0n) return { style: "", key: "transaction.zero" };
+  if (total === 0n) return { style: "", key: "fate.zero" };
   if (refunded === 0n) return { style: "well", key: "fate.paid" };
   return { style: "", key: rest === 0n ? "fate.refunded" : "fate.refunded_part" };
 }
@@ -42,17 +75,35 @@ function view(transaction) {
       <p>${t("transaction")} <code>${id}</code> <span class="quiet">${ledgerName(ledger)}</span></p>
     </div>
     ${staleness(readAt, dateTime(readAt.at_ms))}
-    ${refusal ? refused(refusal) : booked(transaction)}`;
+    ${refusal ? refused(transaction) : booked(transaction)}`;
 }
 
-function refused({ cause, attempt, item, account_id: accountId, account_reference: reference }) {
+function refused(transaction) {
+  const { cause, timestamp, limit, attempt, item, account_id: accountId, account_reference: reference } =
+    transaction.refusal;
   return html`<p><strong>${reason(cause)}</strong></p>
+    ${limit ? html`<p class="breach">${breach(transaction)}</p>` : nothing}
     ${facts([
+      [t("time"), dateTime(milliseconds(timestamp))],
       [t("account"), accountId && accountLink(accountId, reference)],
       [t("item"), item],
       [t("attempt"), attempt],
       [t("refusal.status"), html`<code>${cause}</code>`],
     ])}`;
+}
+
+/** Renders when a step was refused, the account's value without and with the step, and the limit. */
+function breach({ ledger, refusal, accountCode }) {
+  const key = BREACH_MESSAGES[refusal.cause];
+  const isNegated = isDebitSide(accountCode) && key in NEGATED_MESSAGES;
+  const shownAmount = (number) => amount(isNegated ? -BigInt(number) : number, ledger);
+  return messageParts(isNegated ? NEGATED_MESSAGES[key] : key, {
+    when: dateTime(milliseconds(refusal.timestamp)),
+    account: accountLink(refusal.account_id, refusal.account_reference),
+    before: shownAmount(refusal.before),
+    after: shownAmount(refusal.after),
+    limit: shownAmount(refusal.limit),
+  });
 }
 
 function booked(transaction) {

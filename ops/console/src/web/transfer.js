@@ -61,6 +61,7 @@ function outcome({ transfer, hold, resolves, refunded }) {
   }
   if (hold) return holdOutcome(hold);
   if (transfer.flags.includes("void_pending_transfer")) return { style: "", key: "fate.void" };
+  if (transfer.amount === "0") return { style: "", key: "fate.zero" };
   return { style: "well", key: resolves ? "fate.post" : "fate.paid" };
 }
 
