@@ -110,6 +110,8 @@ def expanded(answer, request):
         return {**answer, "status": 200, "json": body if request.ids else {"account": accounts.popitem()[1]}}
     if "reason" in answer:
         problem = {"type": "about:blank", "title": answer["reason"], "detail": "so says the script"}
+        if "refusal" in answer:
+            answer = {**answer, "refusal": steps.refusal(answer["refusal"])}
         return {**answer, "json": {**problem, **request.named, **answer}}
     return answer
 
@@ -471,7 +473,7 @@ class Script:
         message = reported.pop("message", "") if isinstance(reported, dict) else ""
         for template in call["says"]:
             text = template.format(*(node.address for node in self.nodes))
-            if text not in message:
+            if text not in f"^{message}":
                 yield f"call {index}: its error must say {text!r}, and says {message!r}"
 
     def altered_steps(self):

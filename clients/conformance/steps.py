@@ -84,10 +84,17 @@ def abbreviated(texts):
             yield f"({text})*{count}" if " " in text else f"{text}*{count}"
 
 
+def refusal(given):
+    """Returns a stored refusal as a node sends it, with the fields that the script gives."""
+    return {"message": f"so says the script ({given['cause']})", "timestamp": "1766000000000000001", **given}
+
+
 def result(step, given):
     """Returns a step's result as a node sends it, with the fields that the script gives."""
     fields = {**key_of(step), **given}
     fields["items"] = [{"name": name, "amount": amount} for name, amount in fields.pop("amounts", {}).items()]
+    if "refusal" in fields:
+        fields["refusal"] = refusal(fields["refusal"])
     lines = fields.pop("legs", [])
     fields.setdefault("booked", bool(lines))
     omits_legs = fields.pop("omit_legs", False)

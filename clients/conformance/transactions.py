@@ -92,9 +92,12 @@ class Transactions(unittest.TestCase):
         refused = self.call("pay", items=items)
         self.assert_has(refused, error="StepRefused", status="attempt_already_refused", cause="exceeds_credits")
         self.assert_has(refused, item="fare", account_id=str(self.wallet), next_attempt=3)
+        self.assertEqual(refused["numbers"][1:], ["0", "2000", "-500"])
+        self.assertEqual(self.call("get_refusal"), {"cause": "exceeds_credits", "numbers": refused["numbers"]})
         self.assertEqual(self.available(self.wallet), 6000)
 
         self.assert_has(self.call("pay", items=items, attempt=3), status="created")
+        self.assertEqual(self.call("get_refusal"), "absent")
         self.assert_has(self.call("pay", items=items), status="exists")
         self.assertEqual(self.available(self.wallet), 3500)
 
@@ -214,6 +217,7 @@ class Transactions(unittest.TestCase):
         payments = [self.member("pay", items=items), self.member("pay", ":2", items=items, conditions=minimum)]
         refused = self.together(payments)
         self.assert_has(refused, cause="below_min_balance", account_id=str(self.wallet), step_index=1)
+        self.assertEqual(refused["numbers"][1:], ["500", "2000", "400"])
         self.assertEqual(self.available(self.wallet), 2000)
 
     def test_too_many_conditions_and_those_of_a_void_are_malformed(self):
