@@ -153,6 +153,7 @@ async def report(client, call):
         if isinstance(error, jangbu.AlreadyBooked):
             report["result"] = step_report(pickle.loads(pickle.dumps(error)).result)
         if isinstance(error, (jangbu.StepRefused, jangbu.AlreadyBooked)):
+            report.update(numbers_field(error))
             report.update(group_fields(pickle.loads(pickle.dumps(error))))
         elif isinstance(error, jangbu.Refused) and error.results:
             report["results"] = [result.status for result in error.results]
@@ -173,6 +174,9 @@ async def make(client, call):
     if name == "get_transaction":
         found = await done(client.transactions(call["ledger"]).get(call["transaction_id"]))
         return transaction_report(found) if found else "absent"
+    if name == "get_refusal":
+        found = await done(client.transactions(call["ledger"]).get_refusal(call["transaction_id"]))
+        return {"cause": found.cause, **numbers_field(found)} if found else "absent"
     if "transaction_id" in call:
         return step_report(await done(step(client.transactions(call["ledger"]), call)))
     if name == "group":
@@ -265,6 +269,13 @@ def step_report(result):
             f"{each.leg.item} {each.debit_account_id} {each.credit_account_id} {each.amount}" for each in result.legs
         ]
     return report
+
+
+def numbers_field(refusal):
+    """Returns the time and the numbers of a refusal or an error, if it has a limit."""
+    if getattr(refusal, "limit", None) is None:
+        return {}
+    return {"numbers": [f"{each:d}" for each in (refusal.timestamp, refusal.limit, refusal.before, refusal.after)]}
 
 
 def group_fields(error):

@@ -31,6 +31,7 @@ import type { Outcome, Request } from "./request.ts";
 import { Reason } from "./schema.ts";
 import { TlsSource } from "./tls.ts";
 import { TokenSource } from "./token.ts";
+import type { StepRefusal } from "./types.ts";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
@@ -95,6 +96,7 @@ interface Problem {
   last_common?: string;
   retry_after_ms?: number;
   read_at?: unknown;
+  refusal?: unknown;
 }
 
 /** An attempt that may be followed by another one. */
@@ -131,7 +133,15 @@ class WrongCluster {
 }
 
 // A node has read its state, and the record isn't there. Any other 404 may be a proxy's.
-export class Absent extends InvalidRequest {}
+export class Absent extends InvalidRequest {
+  /** The stored refusal, if the record is a transaction whose payment or hold was refused. */
+  readonly refusal?: StepRefusal;
+
+  constructor(message: string, stored: unknown) {
+    super("id", message);
+    this.refusal = fromJson(stored) as StepRefusal | undefined;
+  }
+}
 
 export class Cluster {
   readonly #nodes: Node[];
@@ -420,7 +430,7 @@ function errorOf(
   if (reason === Reason.HISTORY_CHANGED) return new HistoryChanged(problem.last_common ?? "", message);
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
   if (status === 401 || status === 403) return new NotAllowed(reason, message);
-  if (status === 404 && problem.read_at) return new Absent("id", message);
+  if (status === 404 && problem.read_at) return new Absent(message, problem.refusal);
   return new InvalidRequest(field, message);
 }
 

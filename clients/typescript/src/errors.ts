@@ -62,8 +62,9 @@ export class Refused<Result = Created> extends JangbuError {
   readonly status: string;
   readonly results: Result[];
 
-  constructor(status: string, message: string, results: Result[] = [], whatToDo = advice(status)) {
-    super(`refused (${status}): ${message}; ${whatToDo}`);
+  /** `message` replaces the text that is otherwise built from `status` and `detail`. */
+  constructor(status: string, detail: string, results: Result[] = [], message?: string) {
+    super(message ?? `refused (${status}): ${detail}; ${advice(status)}`);
     this.status = status;
     this.results = stringifiable(results);
   }
@@ -80,6 +81,14 @@ export class StepRefused extends Refused<StepResult> {
   readonly item?: string;
   /** The id of the account that caused the refusal, if applicable. */
   readonly accountId?: bigint;
+  /** The time of the refusal, in nanoseconds since 1970. */
+  readonly timestamp?: bigint;
+  /** The lowest or highest value that was allowed, if a bound, the account's limit or a lack of funds was the cause. */
+  readonly limit?: bigint;
+  /** The value that `limit` applies to, such as the account's available balance, before the step or its group. */
+  readonly before?: bigint;
+  /** The value that the account would have reached. */
+  readonly after?: bigint;
   /** The `attempt` to send to have the step re-evaluated. Not set if the refusal is final. */
   readonly nextAttempt?: number;
   /** The transaction's state. Not set if the transaction hasn't been paid, held or voided. */
@@ -90,17 +99,19 @@ export class StepRefused extends Refused<StepResult> {
   constructor(results: StepResult[], index: number | undefined, cause: string) {
     const result = results[index ?? 0];
     const isGroup = results.length > 1;
-    const { item, accountId, nextAttempt } = result.refusal ?? {};
-    let message = described(results, index);
-    if (item) message += `, item ${item}`;
-    if (accountId) message += `, account ${accountId}`;
-    // The message names the cause, because the status may be `exists`.
-    super(cause, message, results, stepAdvice(result, cause, isGroup));
+    const stored = result.refusal;
+    // The transaction may have ended since the stored refusal, which then no longer explains this error.
+    const reason = stored?.cause === cause ? stored.message : `refused (${cause})`;
+    super(cause, reason, results, `${reason} in ${described(results, index)}; ${stepAdvice(result, cause, isGroup)}`);
     this.status = result.status;
     this.cause = cause;
-    this.item = item;
-    this.accountId = accountId;
-    this.nextAttempt = nextAttempt;
+    this.item = stored?.item;
+    this.accountId = stored?.accountId;
+    this.timestamp = stored?.timestamp;
+    this.limit = stored?.limit;
+    this.before = stored?.before;
+    this.after = stored?.after;
+    this.nextAttempt = stored?.nextAttempt;
     this.state = index === undefined ? undefined : result.state;
     this.stepIndex = isGroup ? index : undefined;
   }
@@ -152,8 +163,8 @@ function stepAdvice({ step, booked, refusal: stored }: StepResult, cause: string
     return "the id belongs to an open hold, so nothing has been paid: capture or void the hold";
   }
   if (!stored?.nextAttempt || FINAL_STATES.includes(cause)) return "no further attempt can succeed";
-  return `the refusal is stored for attempt ${stored.attempt} and may come from an earlier request: `
-    + `to make a new attempt, keep the id and send attempt ${stored.nextAttempt}`;
+  return `the refusal is stored for attempt ${stored.attempt}: `
+    + `to try again, keep the id and send attempt ${stored.nextAttempt}`;
 }
 
 /** Returns the refusal that a node reports, without the parts of `detail` that `Refused` says itself. */

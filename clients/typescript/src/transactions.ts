@@ -17,7 +17,7 @@ import { type BatchKind, type Batching, type NewCall, type Request, SEND_ALONE, 
 import { AT_LIMIT, Status } from "./schema.ts";
 import { Step, type StepKey, Steps, checkedOptions } from "./steps.ts";
 import { stringifiable } from "./stringify.ts";
-import type { BookedStep, Transaction } from "./types.ts";
+import type { BookedStep, StepRefusal, Transaction } from "./types.ts";
 
 /** Queues a call in the client, and refuses options that it doesn't know. */
 type Submit = <Value>(call: NewCall<Value>, options?: CallOptions) => Promise<Value>;
@@ -112,6 +112,38 @@ export class Transactions {
    * the transaction.
    */
   async get(transactionId: string, options?: CallOptions): Promise<Transaction | undefined> {
+    const steps: BookedStep[] = [];
+    let url: string | undefined;
+    try {
+      while (true) {
+        const { next, readAt, ...page } = await this.#submit({ request: this.#page(transactionId, url) }, options);
+        steps.push(...page.steps);
+        // The last page's state and sums include all steps.
+        if (!next) return stringifiable({ ...page, steps });
+        url = next;
+      }
+    } catch (error) {
+      if (error instanceof Absent) return undefined;
+      throw error;
+    }
+  }
+
+  /**
+   * Returns the latest stored refusal of a transaction's payment or hold. Returns `undefined` if there is none, or if
+   * the transaction has since been paid, held or voided. The refusal of a group can't be read this way.
+   */
+  async getRefusal(transactionId: string, options?: CallOptions): Promise<StepRefusal | undefined> {
+    try {
+      await this.#submit({ request: this.#page(transactionId) }, options);
+      return undefined;
+    } catch (error) {
+      if (error instanceof Absent) return stringifiable(error.refusal);
+      throw error;
+    }
+  }
+
+  /** Returns the request for a transaction's page at `url`, or by default for its first page. */
+  #page(transactionId: string, url?: string): Request<TransactionPage> {
     const path = this.#path(toName("transaction_id", transactionId));
     const parse = (response: unknown) => {
       const page = response as TransactionPage;
@@ -122,22 +154,7 @@ export class Transactions {
       }
       return page;
     };
-
-    const steps: BookedStep[] = [];
-    let url = `${path}?read=${this.#read}`;
-    try {
-      while (true) {
-        const request: Request<TransactionPage> = { method: "GET", path: url, transactionId, parse };
-        const { next, readAt, ...page } = await this.#submit({ request }, options);
-        steps.push(...page.steps);
-        // The last page's state and sums include all steps.
-        if (!next) return stringifiable({ ...page, steps });
-        url = next;
-      }
-    } catch (error) {
-      if (error instanceof Absent) return undefined;
-      throw error;
-    }
+    return { method: "GET", path: url ?? `${path}?read=${this.#read}`, transactionId, parse };
   }
 
   #path(transactionId: string): string {

@@ -50,10 +50,17 @@ function stepReport({ status, state, booked, amounts, legs }) {
   return booked ? { status, state, amounts, legs: legs.map(line) } : { status, state };
 }
 
+/** Returns the time and the numbers of a refusal or an error, if it has a limit. */
+function numbersOf({ timestamp, limit, before, after }) {
+  return limit === undefined ? undefined : [timestamp, limit, before, after].map(wide);
+}
+
 /** Returns what an error says about a step. */
 function stepFields(error) {
   const { cause, item, accountId, nextAttempt, state, result, transactionId } = error;
-  if (error instanceof StepRefused) return { cause, item, account_id: accountId, next_attempt: nextAttempt, state };
+  if (error instanceof StepRefused) {
+    return { cause, item, account_id: accountId, numbers: numbersOf(error), next_attempt: nextAttempt, state };
+  }
   return { result: result && stepReport(result), transaction_id: transactionId };
 }
 
@@ -80,6 +87,10 @@ const calls = {
     const items = found.items.map(({ name, amount, refunded }) => `${name} ${wide(amount)} ${wide(refunded)}`);
     const steps = found.steps.map((each) => [each.step, each.refundId, each.legs.length]);
     return { state: found.state, items, steps };
+  },
+  async get_refusal(client, { ledger, transaction_id: id }, options) {
+    const found = await client.transactions(ledger).getRefusal(id, options);
+    return found ? { cause: found.cause, numbers: numbersOf(found) } : "absent";
   },
   async account_id(_, { secret, ledger, key }) {
     return accountId(Buffer.from(secret, "hex"), ledger, key);

@@ -82,6 +82,8 @@ class Call(Generic[T]):
     wait = 0.0
     #: Whether the result is `None` if the record isn't there.
     is_optional = False
+    #: Whether the result is the stored refusal instead, if the record isn't there and has one.
+    reads_refusal = False
     #: Whether the call captures, posts or voids a hold, or has a control transfer such as a freeze.
     is_urgent = False
     #: Whether the call sends a group of linked steps.

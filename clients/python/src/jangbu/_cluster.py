@@ -36,6 +36,7 @@ from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overload
 from ._hook import Attempt, AttemptHook, Observation
 from ._node import Node
 from ._read_endpoints import REPLICA_WAIT_MAX, ReadEndpoints
+from ._records import StepRefusal
 from ._refused import refusal
 from ._request import Request
 from ._resolver import Resolver
@@ -92,6 +93,11 @@ class _WrongCluster(Exception):
 
 class Absent(InvalidRequest):
     """A node has read its state, and the record isn't there. Any other 404 may be a proxy's."""
+
+    def __init__(self, message: str, stored: Mapping[str, Any] | None):
+        super().__init__("id", message)
+        #: The stored refusal, if the record is a transaction whose payment or hold was refused.
+        self.refusal = StepRefusal.from_json(stored) if stored else None
 
 
 class Cluster:
@@ -389,7 +395,7 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
     if status in (401, 403):
         return NotAllowed(reason, message)
     if status == 404 and "read_at" in problem:
-        return Absent("id", message)
+        return Absent(message, problem.get("refusal"))
     return InvalidRequest(problem.get("field", ""), message)
 
 

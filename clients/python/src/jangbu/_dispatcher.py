@@ -511,7 +511,7 @@ def _end(outcomes: Iterable[tuple[Ticket, Any]]) -> list[Ticket]:
 def _final_outcome(ticket: Ticket, outcome: Any) -> Any:
     """Returns what the caller gets, given the last attempt's outcome and what earlier attempts may have done."""
     if isinstance(outcome, Absent) and ticket.call.is_optional:
-        return None
+        return outcome.refusal if ticket.call.reads_refusal else None
     if not isinstance(outcome, Error) or isinstance(outcome, AlreadyBooked):
         return outcome
 

@@ -23,8 +23,8 @@ class Refused(Error):
     `exists` are in the ledger.
     """
 
-    def __init__(self, status: str, message: str, results: Sequence[Created] = (), advice: str = ""):
-        super().__init__(f"refused ({status}): {message}; {advice or _advice(status)}")
+    def __init__(self, status: str, message: str, results: Sequence[Created] = ()):
+        super().__init__(f"refused ({status}): {message}; {_advice(status)}")
         self.status = status
         self.results = results
 
@@ -45,6 +45,15 @@ class StepRefused(Refused):
         self.item = stored.item if stored else None
         #: The id of the account, if the cause lies in one account.
         self.account_id = stored.account_id if stored else None
+        #: The time of the refusal, in nanoseconds since 1970.
+        self.timestamp = stored.timestamp if stored else None
+        #: The lowest or highest value that was allowed, if a bound, the account's own limit or a lack of funds caused
+        #: the refusal.
+        self.limit = stored.limit if stored else None
+        #: The value that `limit` applies to, such as the account's available balance, before the step or its group.
+        self.before = stored.before if stored else None
+        #: The value that the account would have reached.
+        self.after = stored.after if stored else None
         #: The `attempt` with which the step is decided again, or `None` if the refusal is final.
         self.next_attempt = stored.next_attempt if stored else None
         #: The transaction's state, or `None` if it was never paid, held or voided.
@@ -53,11 +62,8 @@ class StepRefused(Refused):
         #: step, and if no step is at fault.
         self.step_index = index if is_group else None
 
-        message = _described(results, index)
-        if self.item:
-            message += f", item {self.item}"
-        if self.account_id:
-            message += f", account {self.account_id}"
+        # The transaction may have ended since the stored refusal, which then no longer explains this error.
+        reason = stored.message if stored and stored.cause == cause else f"refused ({cause})"
         if cause == Status.STEP_ALREADY_BOOKED:
             advice = "another call already booked that step, so this group can never be booked: check `results`"
         elif is_group and result.booked:
@@ -66,13 +72,12 @@ class StepRefused(Refused):
             advice = "the id belongs to an open hold, so nothing has been paid: capture or void the hold"
         elif stored and self.next_attempt and cause not in _FINAL_STATES:
             advice = (
-                f"the refusal is stored for attempt {stored.attempt} and may come from an earlier request: "
-                f"to make a new attempt, keep the id and send attempt {self.next_attempt}"
+                f"the refusal is stored for attempt {stored.attempt}: "
+                f"to try again, keep the id and send attempt {self.next_attempt}"
             )
         else:
             advice = "no further attempt can succeed"
-        # The message names the cause, because the status may be `exists`.
-        super().__init__(cause, message, advice=advice)
+        Error.__init__(self, f"{reason} in {_described(results, index)}; {advice}")
         self.status = result.status
         self.results = results
 

@@ -21,7 +21,7 @@ from ._codec import ALL, checked_int, checked_text, checked_time
 from ._conditions import Condition
 from ._errors import Error, InvalidRequest, NotAllowed
 from ._items import Item, checked_bool, checked_name, list_to_json
-from ._records import BookedStep, StepResult, Transaction
+from ._records import BookedStep, StepRefusal, StepResult, Transaction
 from ._refused import AlreadyBooked, HoldEnded, StepRefused
 from ._schema import AT_LIMIT, Status
 
@@ -154,6 +154,19 @@ def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
         return call
 
     return page(f"{path}?read={read}", ())
+
+
+def get_refusal(ledger: int, transaction_id: str, read: str) -> Call[StepRefusal | None]:
+    """Returns the call for a transaction's stored refusal, which a node reports only if the transaction is absent."""
+    call = get(ledger, transaction_id, read)
+    parse_page = call.parse
+
+    def parse(body: Body) -> None:
+        parse_page(body)  # raises if the page belongs to a different transaction
+
+    call.parse = parse
+    call.reads_refusal = True
+    return call
 
 
 def _join(calls: Sequence[Call[Any]], _read: str) -> Call[list[Any]]:

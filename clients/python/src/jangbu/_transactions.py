@@ -10,7 +10,7 @@ from ._calls import Body, Call
 from ._codec import checked_int
 from ._errors import InvalidRequest
 from ._items import Item
-from ._records import StepResult, Transaction
+from ._records import StepRefusal, StepResult, Transaction
 from ._steps import Step
 
 T = TypeVar("T")
@@ -85,6 +85,12 @@ class Transactions:
             found = self._submit(found)
         return found
 
+    def get_refusal(self, transaction_id: str) -> StepRefusal | None:
+        """Returns the latest stored refusal of a transaction's payment or hold. Returns `None` if there is none, or if
+        the transaction has since been paid, held or voided. The refusal of a group can't be read this way.
+        """
+        return self._submit(_steps.get_refusal(self.ledger, transaction_id, self._read))
+
 
 class AsyncTransactions:
     """The asyncio version of `Transactions`, with the same methods. See `Transactions` for their documentation."""
@@ -116,6 +122,9 @@ class AsyncTransactions:
         while isinstance(found, Call):
             found = await self._submit(found)
         return found
+
+    async def get_refusal(self, transaction_id: str) -> StepRefusal | None:
+        return await self._submit(_steps.get_refusal(self.ledger, transaction_id, self._read))
 
 
 class Steps:
