@@ -58,7 +58,6 @@ def test_a_refusal_names_the_invalid_field(client):
         ("batches_max", lambda: jangbu.Client(["a:1"], batches_max=0)),
         ("timeout", lambda: client.with_timeout(float("nan"))),
         ("cursor", lambda: next(client.events(None))),
-        ("refrence", lambda: client.query_transfers(refrence="A-17")),
         ("code", lambda: create("pending", amount=5, code=2**16)),
         ("user_data_64", lambda: void(user_data_64=0.0)),
         ("flags", lambda: client.chain([jangbu.Transfer(7, flags={"pending": False}), jangbu.Transfer(8)])),
@@ -83,7 +82,6 @@ def test_a_refusal_names_the_invalid_field(client):
         ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["http://b:1"], token="w", read_token="r")),
         ("closed_until", lambda: void(closed_until=10**18)),
         ("closed_until", lambda: client.close_period(7, closed_until=10**9, account=1, against=2, ledger=700, code=1)),
-        ("timeout", lambda: orders.pay("a", [jangbu.Item(amount=5)], timeout=60)),
         ("items", lambda: orders.capture("a", 700)),
         ("items", lambda: orders.refund("a", "b", 700)),
         (r"items\[0\].amount", lambda: orders.refund("a", "b", {"fare": 7.0})),
@@ -102,6 +100,24 @@ def test_a_refusal_names_the_invalid_field(client):
         ("transfers", lambda: client.create_transfer(jangbu.Account(7, 700, 1))),
     ]:
         with pytest.raises(jangbu.InvalidRequest, match=f": {field}: "):
+            call()
+
+
+def test_an_unknown_filter_or_option_is_refused_by_name(client):
+    orders, items = client.transactions(700), [jangbu.Item(amount=5)]
+    conditions = [jangbu.Condition(1, max_debits=5)]
+    for message, call in [
+        ("refrence: is not a filter", lambda: client.query_transfers(refrence="A-17")),
+        ("side: is not a filter", lambda: client.query_transfers(reference="A-17", side="debit")),
+        ("open: is not a filter", lambda: client.query_accounts(open=True)),
+        ("reference: is not a filter", lambda: client.account_transfers(1, reference="A-17")),
+        ("timeout: .*with_timeout", lambda: client.query_transfers(reference="A-17", timeout=5)),
+        ("timeout: ", lambda: orders.pay("a", items, timeout=60)),
+        ("effective_at: ", lambda: orders.hold("a", items, effective_at=10**18)),
+        ("effective_at: ", lambda: orders.void("a", effective_at=10**18)),
+        ("conditions: ", lambda: jangbu.Steps(700).void("a", conditions=conditions)),
+    ]:
+        with pytest.raises(jangbu.InvalidRequest, match=f": {message}"):
             call()
 
 

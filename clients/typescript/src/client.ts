@@ -10,7 +10,8 @@ import type {
 } from "./options.ts";
 import { BATCHED_EVENTS_MAX, BATCH_EVENTS_MAX, Queue } from "./queue.ts";
 import {
-  ALL, CLOSING, type EventJson, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime,
+  ALL, CLOSING, type EventJson, checkedTransfer, refuseUnknown, refuseUnknownFilters, toDecimal, toJson, toQuery,
+  toTime,
 } from "./records.ts";
 import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.ts";
@@ -41,6 +42,10 @@ const PAGE_MAX = 8189;
 // The greatest value of a setting. As milliseconds it is about 12 days; a timer of twice that would fire at once.
 const SETTING_MAX = 2 ** 30;
 const CONTROL_FLAGS: TransferFlag[] = ["freezing", "unfreezing", "setting_limit", "closing_period"];
+// Every list takes these filters. Queries and statements each have a few more.
+const COMMON_FILTERS = ["since", "until", "limit", "reversed", "code", "userData128", "userData64", "userData32"];
+const QUERY_FILTERS = ["reference", "ledger", ...COMMON_FILTERS];
+const STATEMENT_FILTERS = ["side", "control", "open", "postedOnly", ...COMMON_FILTERS];
 const TRANSFER_BATCHES: BatchKind<EventJson, CreatedList> = {
   eventsMax: BATCH_EVENTS_MAX,
   request: (events) => createMany("transfers", events),
@@ -265,17 +270,18 @@ export class Client {
   /** Yields an account's statement: its transfers, each with `balanceAfter`. */
   async *accountTransfers(id: bigint, filter?: AccountFilter, options?: CallOptions): AsyncGenerator<Transfer> {
     const belongs = (transfer: Transfer) => transfer.debitAccountId === id || transfer.creditAccountId === id;
-    yield* this.#list(`/v1/accounts/${toDecimal("id", id)}/transfers`, "transfers", filter, options, belongs);
+    const path = `/v1/accounts/${toDecimal("id", id)}/transfers`;
+    yield* this.#list(path, "transfers", STATEMENT_FILTERS, filter, options, belongs);
   }
 
   /** Yields the accounts that match a filter. */
   queryAccounts(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Account> {
-    return this.#list("/v1/accounts", "accounts", filter, options);
+    return this.#list("/v1/accounts", "accounts", QUERY_FILTERS, filter, options);
   }
 
   /** Yields the transfers that match a filter. */
   queryTransfers(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Transfer> {
-    return this.#list("/v1/transfers", "transfers", filter, options);
+    return this.#list("/v1/transfers", "transfers", QUERY_FILTERS, filter, options);
   }
 
   /**
@@ -351,6 +357,7 @@ export class Client {
   async *#list<Name extends Collection>(
     path: string,
     name: Name,
+    knownFilters: string[],
     filter: AccountFilter | QueryFilter = {},
     options?: CallOptions,
     belongs: (record: Records[Name]) => boolean = () => true,
@@ -364,6 +371,7 @@ export class Client {
       for (const record of page[name]) checkHasId(record);
       return { records: page[name], next: page.next ?? "" };
     };
+    refuseUnknownFilters(filter, knownFilters);
     const query = new URLSearchParams([...Object.entries(toQuery(filter)), ["read", this.#settings.read]]);
     if (filter.limit && filter.limit > PAGE_MAX) query.set("limit", String(PAGE_MAX));
 

@@ -132,7 +132,20 @@ export function checkedTransfer(event: EventJson): EventJson {
   return event;
 }
 
-/** Returns a filter as the parameters of a URL. Unknown names are left for the node to refuse. */
+/** Refuses a filter that isn't one of `known`, even if it is `undefined`: a misspelt name would match every record. */
+export function refuseUnknownFilters(filter: unknown, known: string[]): void {
+  if (!isObject(filter)) throw new InvalidRequest("filter", "must be an object");
+  for (const key of keysOf(filter)) {
+    if (key === "timeoutMs" || key === "signal") {
+      throw new InvalidRequest(key, "is not a filter; pass it in the options, which are the next argument");
+    }
+    if (!known.includes(camelCase(key))) {
+      throw new InvalidRequest(key, `is not a filter of this call; valid filters are ${known.join(", ")}`);
+    }
+  }
+}
+
+/** Returns a filter as the parameters of a URL. */
 export function toQuery(filter: unknown): Record<string, string> {
   if (isObject(filter) && "reference" in filter && filter.reference === undefined) {
     throw new InvalidRequest("reference", "is undefined, which would match every record; omit it if that is intended");

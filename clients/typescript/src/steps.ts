@@ -38,10 +38,14 @@ export class Step {
 
   constructor(key: StepKey, route: string, fields: StepBody, details: PostingDetails = {}) {
     const { conditions, effectiveAt, reference, memo, ...unknown } = checkedOptions(details);
-    for (const name of ["attempt", "includeLegs"]) {
+    for (const name of ["attempt", "includeLegs", "timeoutMs", "signal"]) {
       if (name in unknown) throw new InvalidRequest(name, "applies to the whole group: pass it to `together`");
     }
     refuseUnknown(unknown);
+    if (effectiveAt !== undefined && (key.step === "hold" || key.step === "void")) {
+      throw new InvalidRequest("effectiveAt", `is not an option of a ${key.step}`);
+    }
+    if (conditions?.length && key.step === "void") throw new InvalidRequest("conditions", "is not an option of a void");
     this.key = key;
     this.route = route;
     this.body = { ...fields };

@@ -307,6 +307,27 @@ test("an argument of a step that isn't understood is refused by name", async (t)
   await refuses("closed_until", client.createTransfer({ ...payment(1n), closedUntil: new Date() }));
 });
 
+test("an unknown filter or option is refused by name, before anything is sent", async () => {
+  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const orders = client.transactions(700);
+  const items = [{ amount: 5n }];
+  for (const [message, call] of [
+    [/timeoutMs: .* options/, () => client.queryTransfers({ reference: "A-17", timeoutMs: 5 }).next()],
+    [/refrence: is not a filter/, () => client.queryTransfers({ refrence: undefined }).next()],
+    [/postedOnly: is not a filter/, () => client.queryAccounts({ postedOnly: true }).next()],
+    [/reference: is not a filter/, () => client.accountTransfers(1n, { reference: "A-17" }).next()],
+    [/limit: is not an option/, () => client.queryAccounts({}, { limit: 5 }).next()],
+    [/since: is not an option/, () => client.events("0-0", { since: new Date() }).next()],
+    [/read: is not an option/, () => orders.getRefusal("a", { read: "local" })],
+    [/effectiveAt: /, () => orders.hold("a", items, { effectiveAt: new Date() })],
+    [/effectiveAt: /, () => orders.void("a", { effectiveAt: new Date() })],
+    [/conditions: /, () => orders.void("a", { conditions: [{ accountId: 1n, maxDebits: 5n }] })],
+    [/timeoutMs: .* `together`/, async () => new Steps(700).pay("a", items, { timeoutMs: 5 })],
+  ]) {
+    await assert.rejects(call, { name: "InvalidRequest", message });
+  }
+});
+
 test("JSON.stringify takes a result and each of its parts", async (t) => {
   const { client, next } = await start(t);
   const call = client.getTransfer(7n);

@@ -44,6 +44,10 @@ _NEVER_BATCHED = {"imported", *_CONTROLLING}
 _RESOLVING = {"post_pending_transfer", "void_pending_transfer"}
 #: A transfer with one of these flags makes its call urgent.
 _URGENT = _RESOLVING | _CONTROLLING
+#: Every list takes these filters. Queries and statements each have a few more.
+_COMMON_FILTERS = ("since", "until", "reversed", "code", "user_data_128", "user_data_64", "user_data_32")
+_QUERY_FILTERS = ("reference", "ledger", *_COMMON_FILTERS)
+_STATEMENT_FILTERS = ("side", "control", "open", "posted_only", *_COMMON_FILTERS)
 
 
 class CallClass(str, Enum):
@@ -367,7 +371,8 @@ def statement(id: int, limit: int | None, filters: Mapping[str, Filter], read: s
     def belongs(transfer: Transfer) -> bool:
         return id in (transfer.debit_account_id, transfer.credit_account_id)
 
-    return pages(f"/v1/accounts/{checked_int('id', id)}/transfers", Transfer, limit, filters, read, belongs)
+    path = f"/v1/accounts/{checked_int('id', id)}/transfers"
+    return pages(path, Transfer, limit, filters, read, _STATEMENT_FILTERS, belongs)
 
 
 def pages(
@@ -376,6 +381,7 @@ def pages(
     limit: int | None,
     filters: Mapping[str, Filter],
     read: str,
+    known_filters: Sequence[str] = _QUERY_FILTERS,
     belongs: Callable[[R], bool] = lambda _: True,
 ) -> Call[Any] | None:
     """Returns the call for the first page of a list, or `None` if `limit` is 0.
@@ -383,7 +389,7 @@ def pages(
     The call's result is a pair: the page's records, and the call for the next page, or `None` after the last page.
     `belongs` tells whether a record can be in this list, which exposes a response to another request.
     """
-    query = _checked_filters(filters)
+    query = _checked_filters(filters, known_filters)
     if limit is not None:
         query["limit"] = min(checked_int("limit", limit), _EVENTS_MAX)
     query["read"] = read
@@ -407,10 +413,14 @@ def pages(
     return page(f"{path}?{urlencode(query)}", limit)
 
 
-def _checked_filters(filters: Mapping[str, Filter]) -> dict[str, Any]:
+def _checked_filters(filters: Mapping[str, Filter], known: Sequence[str]) -> dict[str, Any]:
     """Returns the filters of a list as the parameters of a URL. Raises if one is unknown or invalid."""
     query: dict[str, Any] = {}
     for key, value in filters.items():
+        if key == "timeout":
+            raise InvalidRequest(key, "is not a filter; use `with_timeout`")
+        if key not in known:
+            raise InvalidRequest(key, f"is not a filter of this call; valid filters are {', '.join(known)}")
         if key in ("reference", "side"):
             query[key] = checked_text(key, value)
         elif key in ("reversed", "control", "open", "posted_only"):
@@ -419,10 +429,8 @@ def _checked_filters(filters: Mapping[str, Filter]) -> dict[str, Any]:
             query[key] = str(value).lower()
         elif key in ("since", "until"):
             query[key] = checked_time(key, value)
-        elif key in ("ledger", "code", "user_data_128", "user_data_64", "user_data_32"):
-            query[key] = checked_int(key, value)
         else:
-            raise InvalidRequest(key, "is not a filter")
+            query[key] = checked_int(key, value)
     return query
 
 

@@ -46,6 +46,13 @@ class Step:
     _route: str
     _body: Body
 
+    def __post_init__(self) -> None:
+        kind = self._key["step"]
+        if "effective_at" in self._body and kind in ("hold", "void"):
+            raise InvalidRequest("effective_at", f"is not an option of a {kind}")
+        if "conditions" in self._body and kind == "void":
+            raise InvalidRequest("conditions", "is not an option of a void")
+
 
 def pay(ledger: int, transaction_id: str, items: Sequence[Item], details: Body) -> Step:
     key = _key(ledger, transaction_id, "pay")
