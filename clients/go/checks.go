@@ -45,6 +45,14 @@ func checkSign(field string, isNegative bool) error {
 	return nil
 }
 
+// checkUnset checks a filter or an option that a kind of call, such as "a void", doesn't support.
+func checkUnset(field string, isSet bool, call string) error {
+	if isSet {
+		return invalid(field, "is not allowed in %s", call)
+	}
+	return nil
+}
+
 // checkIDs checks the ids of a lookup.
 func checkIDs(ids []ID) error {
 	for _, id := range ids {

@@ -266,7 +266,28 @@ func TestAMalformedOrMisplacedConditionIsRefusedByName(t *testing.T) {
 		expectInvalid(t, err, "conditions[1]."+field)
 	}
 	_, err := client.Together(t.Context(), []PreparedStep{Steps(700).CaptureAll("a")}, valid)
-	expectInvalid(t, err, "options")
+	expectInvalid(t, err, "conditions")
+}
+
+func TestAFilterOrOptionThatDoesNotApplyIsRefusedByName(t *testing.T) {
+	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
+	for field, filter := range map[string]Filter{
+		"side":        {Side: Debit},
+		"control":     {Control: true},
+		"open":        {Open: true},
+		"posted_only": {PostedOnly: true},
+	} {
+		for _, err := range client.TransfersByReference(t.Context(), "a", filter) {
+			expectInvalid(t, err, field)
+		}
+	}
+	for _, err := range client.AccountTransfers(t.Context(), IDOf(1), Filter{Ledger: 700}) {
+		expectInvalid(t, err, "ledger")
+	}
+	_, err := client.Transactions(700).Hold(t.Context(), "a", nil, 0, WithEffectiveAt(time.Now()))
+	expectInvalid(t, err, "effective_at")
+	_, err = client.Transactions(700).Void(t.Context(), "a", WithConditions(MaxDebits(IDOf(1), Units(5))))
+	expectInvalid(t, err, "conditions")
 }
 
 func TestANegativeIDInAReadIsRefusedByName(t *testing.T) {

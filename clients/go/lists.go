@@ -130,9 +130,23 @@ type listing struct {
 	filter    Filter
 }
 
-// firstPage returns the path and the query of the list's first page. A node refuses the parameters that don't apply.
+// checkFilter refuses the fields of the filter that don't apply to this kind of list.
+func (l listing) checkFilter() error {
+	if isStatement := l.id != ""; isStatement {
+		return checkUnset("ledger", l.filter.Ledger != 0, "a statement")
+	}
+	return cmp.Or(
+		checkUnset("side", l.filter.Side != "", "a query"),
+		checkUnset("control", l.filter.Control, "a query"),
+		checkUnset("open", l.filter.Open, "a query"),
+		checkUnset("posted_only", l.filter.PostedOnly, "a query"),
+	)
+}
+
+// firstPage returns the path and the query of the list's first page.
 func (l listing) firstPage(read Consistency) (string, error) {
 	err := cmp.Or(
+		l.checkFilter(),
 		checkSign("id", strings.HasPrefix(l.id, "-")),
 		checkSign("limit", l.filter.Limit < 0),
 		l.filter.UserData128.check("user_data_128"),

@@ -134,7 +134,21 @@ func (p PreparedStep) check() error {
 	if p.timeout%time.Second != 0 || seconds < 0 || seconds > math.MaxUint32 {
 		return invalid("timeout", "must be a whole number of seconds between 0 and 2^32 - 1, got %v", p.timeout)
 	}
-	return cmp.Or(p.key.check(), p.body.check())
+	return cmp.Or(p.key.check(), p.body.check(), p.checkOptions())
+}
+
+// checkOptions refuses the options that don't apply to this kind of step.
+func (p PreparedStep) checkOptions() error {
+	switch p.key.Step {
+	case StepHold:
+		return checkUnset("effective_at", p.body.EffectiveAt != "", "a hold")
+	case StepVoid:
+		return cmp.Or(
+			checkUnset("effective_at", p.body.EffectiveAt != "", "a void"),
+			checkUnset("conditions", len(p.body.Conditions) > 0, "a void"),
+		)
+	}
+	return nil
 }
 
 // linkGroup checks the arguments of Together, and returns linked copies of the steps with the group's options.
@@ -143,8 +157,15 @@ func linkGroup(steps []PreparedStep, options []StepOption) ([]PreparedStep, erro
 		return nil, invalid("steps", "has %d elements, but must have 1 to %d", len(steps), stepsMax)
 	}
 	shared := withOptions(stepBody{}, options)
-	if shared.Reference != "" || shared.Memo != "" || shared.EffectiveAt != "" || len(shared.Conditions) > 0 {
-		return nil, invalid("options", "must be WithAttempt or IncludeLegs: pass other options to each step")
+	const group = "the options of a group: pass it to each step"
+	err := cmp.Or(
+		checkUnset("reference", shared.Reference != "", group),
+		checkUnset("memo", shared.Memo != "", group),
+		checkUnset("effective_at", shared.EffectiveAt != "", group),
+		checkUnset("conditions", len(shared.Conditions) > 0, group),
+	)
+	if err != nil {
+		return nil, err
 	}
 
 	members := make([]PreparedStep, len(steps))

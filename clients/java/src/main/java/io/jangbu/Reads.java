@@ -30,6 +30,14 @@ record Reads(String consistency) {
     /** This time is later than every timestamp, and RFC 3339 can still express it. */
     private static final Instant LATEST = Instant.parse("9999-01-01T00:00:00Z");
 
+    private static final List<String> QUERY_FILTERS = List.of(
+            "reference", "ledger", "code", "user_data_128", "user_data_64", "user_data_32", "since", "until", "limit",
+            "reversed");
+    private static final List<String> STATEMENT_FILTERS = List.of(
+            "side", "control", "open", "posted_only", "code", "user_data_128", "user_data_64", "user_data_32", "since",
+            "until", "limit", "reversed");
+    private static final List<String> EVENT_FILTERS = List.of("after", "ledger");
+
     Operation<Account, Optional<Account>> getAccount(BigInteger id) {
         Request<List<Account>> request = record("account", Account.class, id);
         return new Operation<>(request, Reads::first, new Part(Kind.ACCOUNT_LOOKUPS, List.of(id), "\"" + id + "\""));
@@ -87,16 +95,19 @@ record Reads(String consistency) {
     }
 
     Operation<?, Page<Transfer>> accountTransfers(BigInteger id, Map<String, ?> filter) {
+        checkNames(filter, STATEMENT_FILTERS);
         String path = "/v1/accounts/" + Records.checkId("id", id) + "/transfers";
         Predicate<Transfer> belongs = each -> id.equals(each.debitAccountId()) || id.equals(each.creditAccountId());
         return list(path, "transfers", Transfer.class, filter, belongs);
     }
 
     Operation<?, Page<Account>> queryAccounts(Map<String, ?> filter) {
+        checkNames(filter, QUERY_FILTERS);
         return list("/v1/accounts", "accounts", Account.class, filter, each -> true);
     }
 
     Operation<?, Page<Transfer>> queryTransfers(Map<String, ?> filter) {
+        checkNames(filter, QUERY_FILTERS);
         return list("/v1/transfers", "transfers", Transfer.class, filter, each -> true);
     }
 
@@ -105,11 +116,9 @@ record Reads(String consistency) {
         if (!isCursor(cursor)) {
             throw new InvalidRequest("cursor", "must be a cursor from a page or an event, or \"0-0\"");
         }
+        checkNames(filter, EVENT_FILTERS);
         String path = "/v1/events?cursor=" + encoded(cursor);
         for (String name : new TreeSet<>(filter.keySet())) {
-            if (!name.equals("after") && !name.equals("ledger")) {
-                throw new InvalidRequest(name, "is not a filter");
-            }
             path += "&" + name + "=" + encoded(filter.get(name));
         }
         return get(path + "&wait=" + POLL.toMillis() + "ms&read=" + consistency, POLL, json -> {
@@ -131,6 +140,15 @@ record Reads(String consistency) {
             }
             return Records.listFromJson(type, json.get(name));
         });
+    }
+
+    /** Throws if the filter has an unknown name. A node doesn't repeat such a name if the filter has a reference. */
+    private static void checkNames(Map<String, ?> filter, List<String> known) {
+        for (String name : filter.keySet()) {
+            if (!known.contains(name)) {
+                throw new InvalidRequest(name, "is not a filter of this call; use " + String.join(", ", known));
+            }
+        }
     }
 
     /** Returns the id of a record in a response. Throws if the record has none. */
@@ -164,9 +182,6 @@ record Reads(String consistency) {
         Map<String, Object> query = new LinkedHashMap<>(filter);
         if (filter.containsKey("reference")) {
             Records.checkText("reference", filter.get("reference"));
-        }
-        if (filter.containsKey("read")) {
-            throw new InvalidRequest("read", "is a client setting, not a filter");
         }
         Object limit = filter.get("limit");
         if (limit != null && !(limit instanceof Number && limit.toString().matches("\\d{1,18}"))) {

@@ -41,6 +41,7 @@ public final class Steps {
     }
 
     public Step hold(String transactionId, List<Item> items, long timeout) {
+        checkUnset("effective_at", "a hold");
         Map<String, Object> body = bodyWith(items);
         body.put("hold", timeout == 0 ? Map.of() : Map.of("timeout", Records.checkNumber("timeout", timeout, 32)));
         return new Step(new Key(ledger, transactionId, "hold", null), "", body, items);
@@ -56,6 +57,8 @@ public final class Steps {
 
     /** Builds a void. Unlike a standalone void, a linked void is refused unless the hold is open. */
     public Step voidHold(String transactionId) {
+        checkUnset("effective_at", "a void");
+        checkUnset("conditions", "a void");
         return new Step(new Key(ledger, transactionId, "void", null), "/void", details, List.of());
     }
 
@@ -76,6 +79,14 @@ public final class Steps {
         Map<String, Object> merged = new LinkedHashMap<>(details);
         options.addTo(merged);
         return new Steps(ledger, merged);
+    }
+
+    /** Throws if an option is set that this kind of step doesn't support. An empty list of conditions isn't set. */
+    private void checkUnset(String option, String step) {
+        Object value = details.get(option);
+        if (value != null && !value.equals(List.of())) {
+            throw new InvalidRequest(option, "is not allowed in " + step);
+        }
     }
 
     private Map<String, Object> bodyWith(List<Item> items) {

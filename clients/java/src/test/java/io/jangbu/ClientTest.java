@@ -384,6 +384,23 @@ final class ClientTest {
         assert error.getMessage().contains("conditions: applies to individual steps") : error;
     }
 
+    public void aFilterOrOptionThatDoesNotApplyIsRefusedByName() throws Exception {
+        AsyncClient async = client.async();
+        AsyncTransactions orders = async.transactions(700);
+        StepOptions cap = new StepOptions().conditions(Condition.maxDebits(BigInteger.ONE, 5));
+        Map<String, CompletableFuture<?>> calls = Map.of(
+                "timeout", async.queryTransfers(Map.of("reference", "a", "timeout", "5s")),
+                "open", async.queryAccounts(Map.of("open", true)),
+                "ledger", async.accountTransfers(BigInteger.ONE, Map.of("ledger", 700)),
+                "since", async.events("0-0", Map.of("since", 1)),
+                "effective_at", orders.with(new StepOptions().effectiveAt(Instant.now())).hold("a", List.of(), 0),
+                "conditions", orders.with(cap).voidHold("a"));
+        for (String name : calls.keySet()) {
+            assert error(calls.get(name)) instanceof InvalidRequest invalid && invalid.field().equals(name) : name;
+        }
+        assert requests.isEmpty();
+    }
+
     public void aRefusalHasItsStatusAndItsAdviceOnce() {
         String rules = "the ledger refused the request: ", status = "exceeds_refundable_amount";
         String message = JangbuException.Refused.reported(status, rules + status + "; see `refunded`").getMessage();
