@@ -47,7 +47,8 @@ type Error struct {
 	// Status is the cause, for ErrRefused. If a step's refusal was stored earlier, it is the original cause.
 	Status Status
 	// Step is the result of a step that was refused or was already booked. In a group, it is the result of the step
-	// that caused the error, or otherwise of the first step.
+	// that caused the error, or otherwise of the first step. Its Refusal, if set, has the time of the refusal, and the
+	// item, account and numbers that caused it.
 	Step *StepResult
 	// StepIndex is set together with Step. It is the position in the group of the step that caused the error. It is -1
 	// for a single step, or if no particular step caused the error.
@@ -69,16 +70,15 @@ type Error struct {
 	LastCommon Cursor
 
 	detail string
+	// storedRefusal is the refusal that a node returns with ErrNotFound for a transaction.
+	storedRefusal *StepRefusal
 	// cause is an error of the network or of a context. It is never an *Error, whose kind would match too.
 	cause error
 }
 
 // Error describes what failed, why, and what to do.
 func (e *Error) Error() string {
-	message := fmt.Sprint("jangbu: ", e.Kind)
-	if code := cmp.Or(string(e.Status), string(e.Reason)); code != "" {
-		message += " (" + code + ")"
-	}
+	message := "jangbu: " + e.summary()
 	if e.Field != "" {
 		message += ": " + e.Field
 	}
@@ -87,6 +87,18 @@ func (e *Error) Error() string {
 		message += "; " + advice
 	}
 	return message
+}
+
+// summary returns the node's explanation of a step's refusal, or otherwise the error's kind and its status or reason.
+func (e *Error) summary() string {
+	// The transaction's state may be the cause instead of the stored refusal.
+	if e.Step != nil && e.Step.Refusal != nil && e.Step.Refusal.Cause == e.Status {
+		return e.Step.Refusal.Message
+	}
+	if code := cmp.Or(string(e.Status), string(e.Reason)); code != "" {
+		return fmt.Sprintf("%v (%s)", e.Kind, code)
+	}
+	return fmt.Sprint(e.Kind)
 }
 
 // Is reports whether the target is the error's kind or its status.
@@ -143,8 +155,7 @@ func (e *Error) stepAdvice() string {
 	if e.NextAttempt == 0 || e.Step.Refusal == nil || slices.Contains(final, e.Status) {
 		return "no further attempt can succeed"
 	}
-	const advice = "the refusal is stored for attempt %d and may come from an earlier request: " +
-		"to make a new attempt, keep the id and send attempt %d"
+	const advice = "the refusal is stored for attempt %d: to try again, keep the id and send attempt %d"
 	return fmt.Sprintf(advice, e.Step.Refusal.Attempt, e.NextAttempt)
 }
 

@@ -58,18 +58,19 @@ type outcome struct {
 
 // problem is the body of a node's error.
 type problem struct {
-	Reason        Reason    `json:"reason"`
-	Done          string    `json:"done"`
-	Detail        string    `json:"detail"`
-	Field         string    `json:"field"`
-	ID            string    `json:"id"`
-	TransactionID string    `json:"transaction_id"`
-	RetryAfterMs  uint32    `json:"retry_after_ms"`
-	Limit         string    `json:"limit"`
-	ClusterID     string    `json:"cluster_id"`
-	LastCommon    Cursor    `json:"last_common"`
-	ReadAt        *struct{} `json:"read_at"`
-	Results       []any     `json:"results"`
+	Reason        Reason       `json:"reason"`
+	Done          string       `json:"done"`
+	Detail        string       `json:"detail"`
+	Field         string       `json:"field"`
+	ID            string       `json:"id"`
+	TransactionID string       `json:"transaction_id"`
+	RetryAfterMs  uint32       `json:"retry_after_ms"`
+	Limit         string       `json:"limit"`
+	ClusterID     string       `json:"cluster_id"`
+	LastCommon    Cursor       `json:"last_common"`
+	ReadAt        *struct{}    `json:"read_at"`
+	Results       []any        `json:"results"`
+	Refusal       *StepRefusal `json:"refusal"`
 }
 
 // These values of a problem's field done leave no doubt.
@@ -128,7 +129,7 @@ func (p *problem) outcome(address string, status int) outcome {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return outcome{err: &Error{Kind: ErrNotAllowed, Reason: p.Reason, detail: p.Detail}}
 	case status == http.StatusNotFound && p.ReadAt != nil:
-		return outcome{err: &Error{Kind: ErrNotFound, detail: p.Detail}}
+		return outcome{err: &Error{Kind: ErrNotFound, detail: p.Detail, storedRefusal: p.Refusal}}
 	}
 	return outcome{err: invalid(p.Field, "%s", strings.TrimPrefix(p.Detail, p.Field+": "))}
 }

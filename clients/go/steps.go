@@ -124,12 +124,6 @@ func newStepError(kind error, cause Status, results []StepResult, index int) *Er
 	}
 	if refusal := result.Refusal; refusal != nil {
 		failure.NextAttempt = refusal.NextAttempt
-		if refusal.Item != "" {
-			failure.detail += ", item " + refusal.Item
-		}
-		if !refusal.AccountID.IsZero() {
-			failure.detail += ", account " + refusal.AccountID.String()
-		}
 	}
 	return failure
 }

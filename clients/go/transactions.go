@@ -2,6 +2,7 @@ package jangbu
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 )
@@ -132,21 +133,9 @@ func (t Transactions) RefundAll(ctx context.Context, id, refundID string, option
 
 // Get returns a transaction with all of its steps, or [ErrNotFound] if it hasn't been paid, held or voided.
 func (t Transactions) Get(ctx context.Context, id string) (Transaction, error) {
-	if err := checkName("transaction_id", id); err != nil {
-		return Transaction{}, err
-	}
-	type stepsPage struct {
-		Transaction
-		Next string `json:"next"`
-	}
-	base := transactionPath(t.ledger, id)
-	parse := parser(func(p *stepsPage) bool {
-		return p.Ledger == t.ledger && p.TransactionID == id && p.Steps != nil && isNextOf(base, p.Next)
-	})
-
 	var whole Transaction
-	for path := fmt.Sprintf("%s?read=%s", base, t.client.read); path != ""; {
-		current, err := do[stepsPage](ctx, t.client.queue, get(request{path: path, transactionID: id, parse: parse}))
+	for path := t.firstPage(id); path != ""; {
+		current, err := t.readPage(ctx, id, path)
 		if err != nil {
 			return Transaction{}, err
 		}
@@ -156,6 +145,42 @@ func (t Transactions) Get(ctx context.Context, id string) (Transaction, error) {
 		path = current.Next
 	}
 	return whole, nil
+}
+
+// GetRefusal returns the latest stored refusal of a transaction's payment or hold. It returns [ErrNotFound] if there is
+// none, or if the transaction has since been paid, held or voided. The refusal of a group can't be read this way.
+func (t Transactions) GetRefusal(ctx context.Context, id string) (StepRefusal, error) {
+	_, err := t.readPage(ctx, id, t.firstPage(id))
+	var failure *Error
+	switch {
+	case errors.As(err, &failure) && failure.storedRefusal != nil:
+		return *failure.storedRefusal, nil
+	case err == nil || errors.Is(err, ErrNotFound):
+		return StepRefusal{}, &Error{Kind: ErrNotFound, detail: "no stored refusal for transaction " + id}
+	}
+	return StepRefusal{}, err
+}
+
+// stepsPage is a transaction with some of its steps.
+type stepsPage struct {
+	Transaction
+	Next string `json:"next"`
+}
+
+func (t Transactions) firstPage(id string) string {
+	return fmt.Sprintf("%s?read=%s", transactionPath(t.ledger, id), t.client.read)
+}
+
+// readPage checks a transaction's id, and reads the page at the path.
+func (t Transactions) readPage(ctx context.Context, id, path string) (stepsPage, error) {
+	if err := checkName("transaction_id", id); err != nil {
+		return stepsPage{}, err
+	}
+	base := transactionPath(t.ledger, id)
+	parse := parser(func(p *stepsPage) bool {
+		return p.Ledger == t.ledger && p.TransactionID == id && p.Steps != nil && isNextOf(base, p.Next)
+	})
+	return do[stepsPage](ctx, t.client.queue, get(request{path: path, transactionID: id, parse: parse}))
 }
 
 // Amounts returns the amount that the step booked for each item, keyed by item name.

@@ -188,6 +188,9 @@ func (c *call) read(ctx context.Context, client *jangbu.Client) (any, error) {
 	case "get_transaction":
 		found, err := client.Transactions(c.Ledger).Get(ctx, c.TransactionID)
 		return transactionReport(found), err
+	case "get_refusal":
+		refusal, err := client.Transactions(c.Ledger).GetRefusal(ctx, c.TransactionID)
+		return object{"cause": refusal.Cause, "numbers": refusalNumbers(refusal)}, err
 	case "query_accounts":
 		row := func(a jangbu.Account) []any { return []any{a.Reference, a.Memo, a.Limit, a.Flags} }
 		return rows(client.AccountsByReference(ctx, reference, filter), 0, row)

@@ -135,7 +135,7 @@ func report(client *jangbu.Client, text []byte, onQueued func()) any {
 		fields["results"] = statuses
 	}
 	if c.Says != nil {
-		fields["message"] = err.Error()
+		fields["message"] = strings.TrimPrefix(err.Error(), "jangbu: ")
 	}
 	return fields
 }
@@ -164,6 +164,14 @@ var errorNames = map[error]string{
 	jangbu.ErrOutcomeUnknown: "OutcomeUnknown",
 }
 
+// refusalNumbers returns a refusal's time and numbers, or nil if the refusal has no limit.
+func refusalNumbers(refusal jangbu.StepRefusal) []any {
+	if refusal.Limit == nil {
+		return nil
+	}
+	return []any{refusal.Timestamp, refusal.Limit, refusal.Before, refusal.After}
+}
+
 func errorReport(e *jangbu.Error) object {
 	fields := object{
 		"error":          errorNames[e.Kind],
@@ -185,6 +193,7 @@ func errorReport(e *jangbu.Error) object {
 		maps.Copy(fields, object{"cause": e.Status, "status": e.Step.Status, "state": e.Step.State})
 		if refusal := e.Step.Refusal; refusal != nil {
 			maps.Copy(fields, object{"item": refusal.Item, "account_id": refusal.AccountID})
+			fields["numbers"] = refusalNumbers(*refusal)
 		}
 		if e.Kind == jangbu.ErrRefused {
 			fields["error"] = "StepRefused"

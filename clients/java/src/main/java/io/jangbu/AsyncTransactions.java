@@ -57,6 +57,10 @@ public final class AsyncTransactions {
         return client.start(() -> reads.getTransaction(steps.ledger(), transactionId)).thenCompose(this::readRest);
     }
 
+    public CompletableFuture<Optional<StepRefusal>> getRefusal(String transactionId) {
+        return client.start(() -> reads.getRefusal(steps.ledger(), transactionId));
+    }
+
     private CompletableFuture<Optional<Transaction>> readRest(Page<Transaction> page) {
         if (page.hasNext()) {
             return client.next(page).thenCompose(this::readRest);

@@ -92,12 +92,11 @@ public abstract sealed class JangbuException extends RuntimeException implements
         private final transient List<Created> results;
 
         Refused(String status, String message, List<Created> results) {
-            this(status, status, message, results, advice(status));
+            this(status, "refused (" + status + "): " + message, results, advice(status));
         }
 
-        /** The message names {@code cause}, because the status of a refused step may be {@code exists}. */
-        private Refused(String status, String cause, String message, List<Created> results, String advice) {
-            super("refused (" + cause + "): " + message + "; " + advice, null);
+        private Refused(String status, String message, List<Created> results, String advice) {
+            super(message + "; " + advice, null);
             this.status = status;
             this.results = results;
         }
@@ -171,18 +170,26 @@ public abstract sealed class JangbuException extends RuntimeException implements
         private final String cause;
         private final String item;
         private final BigInteger accountId;
+        private final long timestamp;
+        private final BigInteger limit;
+        private final BigInteger before;
+        private final BigInteger after;
         private final int nextAttempt;
         private final String state;
         private final transient OptionalInt stepIndex;
         private final transient List<StepResult> stepResults;
 
         StepRefused(List<StepResult> results, OptionalInt index, String cause) {
-            super(results.get(0).status(), cause, message(results, index), List.of(), advice(results, index, cause));
+            super(results.get(0).status(), message(results, index, cause), List.of(), advice(results, index, cause));
             StepResult result = results.get(index.orElse(0));
             StepRefusal stored = result.refusal();
             this.cause = cause;
             item = stored == null ? null : stored.item();
             accountId = stored == null ? null : stored.accountId();
+            timestamp = stored == null ? 0 : stored.timestamp();
+            limit = stored == null ? null : stored.limit();
+            before = stored == null ? null : stored.before();
+            after = stored == null ? null : stored.after();
             nextAttempt = stored == null ? 0 : stored.nextAttempt();
             state = index.isEmpty() ? null : result.state();
             stepIndex = results.size() > 1 ? index : OptionalInt.empty();
@@ -205,6 +212,29 @@ public abstract sealed class JangbuException extends RuntimeException implements
         /** Returns the id of the account that caused the refusal, or {@code null} if not applicable. */
         public BigInteger accountId() {
             return accountId;
+        }
+
+        /** Returns the time of the refusal in nanoseconds since 1970, or 0 if the ledger didn't store a refusal. */
+        public long timestamp() {
+            return timestamp;
+        }
+
+        /**
+         * Returns the lowest or highest value that was allowed, or {@code null} unless a bound, the account's own limit
+         * or a lack of funds caused the refusal.
+         */
+        public BigInteger limit() {
+            return limit;
+        }
+
+        /** Returns the value that {@link #limit} applies to, before the step or its group, or {@code null}. */
+        public BigInteger before() {
+            return before;
+        }
+
+        /** Returns the value that violated {@link #limit}, or {@code null}. */
+        public BigInteger after() {
+            return after;
         }
 
         /** Returns the attempt number to send to have the step re-evaluated, or 0 if the refusal is final. */
@@ -232,16 +262,12 @@ public abstract sealed class JangbuException extends RuntimeException implements
             return stepResults;
         }
 
-        private static String message(List<StepResult> results, OptionalInt index) {
-            String message = described(results, index);
-            StepRefusal stored = results.get(0).refusal();
-            if (stored != null && stored.item() != null && !stored.item().isEmpty()) {
-                message += ", item " + stored.item();
-            }
-            if (stored != null && stored.accountId() != null) {
-                message += ", account " + stored.accountId();
-            }
-            return message;
+        private static String message(List<StepResult> results, OptionalInt index, String cause) {
+            StepRefusal stored = results.get(index.orElse(0)).refusal();
+            // The transaction's state may be the cause instead of the stored refusal.
+            boolean isExplained = stored != null && cause.equals(stored.cause());
+            String summary = isExplained ? stored.message() : "refused (" + cause + ")";
+            return summary + ": " + described(results, index);
         }
 
         private static String advice(List<StepResult> results, OptionalInt index, String cause) {
@@ -259,8 +285,8 @@ public abstract sealed class JangbuException extends RuntimeException implements
             if (stored == null || stored.nextAttempt() == 0 || FINAL_STATES.contains(cause)) {
                 return "no further attempt can succeed";
             }
-            return "the refusal is stored for attempt " + stored.attempt() + " and may come from an earlier request"
-                    + ": to make a new attempt, keep the id and send attempt " + stored.nextAttempt();
+            return "the refusal is stored for attempt " + stored.attempt()
+                    + ": to try again, keep the id and send attempt " + stored.nextAttempt();
         }
     }
 

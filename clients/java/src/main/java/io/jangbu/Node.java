@@ -224,7 +224,7 @@ final class Node {
             Failed failed = failure(status, type, json);
             // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.
             if (status == 404 && json.containsKey("read_at") && sent.absent() != null) {
-                return sent.absent();
+                return sent.absent().apply(json);
             }
             throw failed;
         } catch (IllegalArgumentException | ClassCastException | NullPointerException cause) {

@@ -58,9 +58,7 @@ record Reads(String consistency) {
     private static Operation<?, Page<Transaction>> transactionPage(
             long ledger, String id, String url, List<BookedStep> earlierSteps) {
         Request<List<Page<Transaction>>> request = getIfPresent(url, json -> {
-            Transaction found = Records.fromJson(Transaction.class, json);
-            boolean isOwn = found.ledger() == ledger && id.equals(found.transactionId());
-            check(isOwn && json.containsKey("steps"), "the page belongs to a different transaction");
+            Transaction found = checkedTransaction(ledger, id, json);
             String next = (String) json.get("next");
             String ownPages = Step.transactionPath(ledger, id) + "?";
             check(next == null || next.startsWith(ownPages), "the next page belongs to a different list");
@@ -70,6 +68,29 @@ record Reads(String consistency) {
             return new Page<>(List.of(Records.with(found, "steps", steps)), nextPage);
         });
         return new Operation<>(request, pages -> first(pages).orElse(new Page<>(List.of(), null)), null);
+    }
+
+    /** Reads a transaction's stored refusal, which a node returns as a part of the error for an absent transaction. */
+    Operation<StepRefusal, Optional<StepRefusal>> getRefusal(long ledger, String id) {
+        Function<Map<String, Object>, List<StepRefusal>> found = json -> {
+            checkedTransaction(ledger, id, json);
+            return List.of();
+        };
+        Function<Map<String, Object>, List<StepRefusal>> absent = json -> {
+            Object refusal = json.get("refusal");
+            return refusal == null ? List.of() : List.of(Records.fromJson(StepRefusal.class, refusal));
+        };
+        String url = Step.transactionPath(ledger, id) + "?read=" + consistency;
+        Request<List<StepRefusal>> request = new Request<>("GET", url, null, List.of(), Duration.ZERO, found, absent);
+        return new Operation<>(request, Reads::first, null);
+    }
+
+    /** Returns the transaction in a response. Throws unless it is the requested one. */
+    private static Transaction checkedTransaction(long ledger, String id, Map<String, Object> json) {
+        Transaction found = Records.fromJson(Transaction.class, json);
+        boolean isOwn = found.ledger() == ledger && id.equals(found.transactionId());
+        check(isOwn && json.containsKey("steps"), "the page belongs to a different transaction");
+        return found;
     }
 
     /** Reads a balance as of {@code at}, which is an {@link Instant}, or nanoseconds since 1970. */
@@ -216,7 +237,7 @@ record Reads(String consistency) {
 
     /** Returns a request whose result is a list of one record, or an empty list if the record doesn't exist. */
     private static <R> Request<List<R>> getIfPresent(String path, Function<Map<String, Object>, R> parse) {
-        return new Request<>("GET", path, null, List.of(), Duration.ZERO, parse.andThen(List::of), List.of());
+        return new Request<>("GET", path, null, List.of(), Duration.ZERO, parse.andThen(List::of), json -> List.of());
     }
 
     private static <R> Optional<R> first(List<R> records) {

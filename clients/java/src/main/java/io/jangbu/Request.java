@@ -15,11 +15,11 @@ import java.util.regex.Pattern;
  * @param ids the ids that a write creates; empty for a read and for a step of a transaction
  * @param poll how long the node may wait for change events before it responds; zero, except in a long poll
  * @param parse reads the response, and throws if that isn't a node's response to this request
- * @param absent the result if the node finds no such record; {@code null}: that is an error
+ * @param absent reads the node's error if the node finds no such record; {@code null} if that fails the call
  */
 record Request<R>(
         String method, String path, String body, List<BigInteger> ids, Duration poll,
-        Function<Map<String, Object>, R> parse, R absent) {
+        Function<Map<String, Object>, R> parse, Function<Map<String, Object>, R> absent) {
     static final String STEPS_PATH = "/v1/transactions";
     private static final Pattern ID_IN_PATH = Pattern.compile("/v1/(?:accounts|transfers)/(\\d+)");
     private static final Pattern TRANSACTION_IN_PATH = Pattern.compile("/v1/ledgers/\\d+/transactions/([^/?]+)");

@@ -81,4 +81,12 @@ public final class Transactions {
         }
         return page.records().stream().findFirst();
     }
+
+    /**
+     * Returns the latest stored refusal of a transaction's payment or hold. The result is empty if there is none, or if
+     * the transaction has since been paid, held or voided. The refusal of a group can't be read this way.
+     */
+    public Optional<StepRefusal> getRefusal(String transactionId) {
+        return client.call(reads.getRefusal(steps.ledger(), transactionId));
+    }
 }

@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 
 /** Makes a script's call that names a transaction or has a group of steps, for {@link Vectors}. */
 @SuppressWarnings("unchecked")
@@ -18,6 +19,9 @@ record StepCalls(Map<String, Object> call) {
         }
         if (name().equals("get_transaction")) {
             return transaction(client.transactions(ledger()).get(id()));
+        }
+        if (name().equals("get_refusal")) {
+            return refusal(client.transactions(ledger()).getRefusal(id()));
         }
         Transactions orders = client.transactions(ledger()).with(options(body()));
         return result(switch (name()) {
@@ -37,6 +41,9 @@ record StepCalls(Map<String, Object> call) {
         if (name().equals("get_transaction")) {
             return client.transactions(ledger()).get(id()).thenApply(StepCalls::transaction);
         }
+        if (name().equals("get_refusal")) {
+            return client.transactions(ledger()).getRefusal(id()).thenApply(StepCalls::refusal);
+        }
         AsyncTransactions orders = client.transactions(ledger()).with(options(body()));
         CompletableFuture<StepResult> started = switch (name()) {
             case "pay" -> orders.pay(id(), items());
@@ -55,6 +62,7 @@ record StepCalls(Map<String, Object> call) {
             report.put("cause", refused.cause());
             report.put("item", refused.item());
             report.put("account_id", refused.accountId() == null ? null : refused.accountId().toString());
+            report.put("numbers", numbers(refused.timestamp(), refused.limit(), refused.before(), refused.after()));
             report.put("next_attempt", refused.nextAttempt() == 0 ? null : refused.nextAttempt());
             report.put("state", refused.state());
             refused.stepIndex().ifPresent(index -> report.put("step_index", index));
@@ -124,6 +132,19 @@ record StepCalls(Map<String, Object> call) {
                 .map(step -> Arrays.<Object>asList(step.step(), step.refundId(), step.legs().size()))
                 .toList();
         return Map.of("state", found.get().state(), "items", items, "steps", steps);
+    }
+
+    private static Object refusal(Optional<StepRefusal> found) {
+        if (found.isEmpty()) {
+            return "absent";
+        }
+        StepRefusal refusal = found.get();
+        Object numbers = numbers(refusal.timestamp(), refusal.limit(), refusal.before(), refusal.after());
+        return Map.of("cause", refusal.cause(), "numbers", numbers);
+    }
+
+    private static List<String> numbers(long timestamp, BigInteger limit, BigInteger before, BigInteger after) {
+        return limit == null ? null : Stream.of(timestamp, limit, before, after).map(String::valueOf).toList();
     }
 
     private List<Item> items() {
