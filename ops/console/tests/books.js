@@ -41,6 +41,11 @@ debit_side_codes = [2]
 name = "Onnuri vouchers"
 currency = "KRW"
 
+[ledgers.840]
+name = "Cards"
+currency = "USD"
+decimals = 2
+
 [ledgers.900]
 name = "Mileage"
 currency = "points"
@@ -209,6 +214,38 @@ async function bookMarket(call, accountAdmin) {
   await create(accountAdmin, "transfers", [{ ...closing, flags: ["closing_period"], closed_until: end }]);
 }
 
+/** Has a payment refused for each cause with numbers. Then freezes the card, and notes a decline on its statement. */
+async function declineCard(call, accountAdmin) {
+  const ledger = 840;
+  const card = "641";
+  const bank = "642";
+  const shop = "643";
+  await create(call, "accounts", [
+    { id: card, ledger, code: 10, flags: ["debits_must_not_exceed_credits"], reference: "card:1" },
+    { id: bank, ledger, code: 2, flags: ["credits_must_not_exceed_debits"], reference: "bank:1" },
+    { id: shop, ledger, code: 20 },
+  ]);
+  const pay = async (id, amount, source, to, fields) => {
+    const items = [{ amount, code: 3, sources: [source], to }];
+    await call("PUT", `/v1/ledgers/${ledger}/transactions/${id}`, { items, ...fields });
+  };
+  const fromCard = { account_id: card };
+  const fromBank = { account_id: bank };
+  const bound = (name, limit) => ({ conditions: [{ account_id: card, [name]: limit }] });
+  await pay("top-up", "10000", fromBank, card);
+  await pay("below_min_balance", "2500", fromCard, bank, bound("min_balance", "9000"));
+  await pay("above_max_debits", "2500", fromCard, bank, bound("max_debits", "0"));
+  await pay("above_max_balance", "2500", fromBank, card, bound("max_balance", "11000"));
+  await pay("above_max_credits", "2500", fromBank, card, bound("max_credits", "12000"));
+  await pay("exceeds_credits", "35000", fromCard, bank);
+  await pay("sources_insufficient", "12500", { ...fromCard, up_to_balance: true }, bank);
+  await pay("exceeds_debits", "10001", { account_id: shop }, bank);
+
+  const freeze = { id: "131", debit_account_id: card, credit_account_id: bank, ledger, code: 1, flags: ["freezing"] };
+  await create(accountAdmin, "transfers", [freeze]);
+  await pay("decline", "0", fromBank, card, { memo: "Declined: the card is frozen" });
+}
+
 /** Makes the books. Returns the transfers that the test looks at, by name. */
 export async function fill(cluster) {
   const call = api(cluster);
@@ -297,6 +334,7 @@ export async function fill(cluster) {
   await create(accountAdmin, "transfers", [control(95, { flags: ["freezing"], memo: "Reported stolen" })]);
   await bookMarket(call, accountAdmin);
   await bookOrders(call);
+  await declineCard(call, accountAdmin);
   const payout = (id, amount, flags) => order(id, { debit_account_id: SHOP, credit_account_id: CASH, amount, flags });
   // Nodes remember the reasons of 100,000 refusals, so that of the first one is forgotten.
   const tooMuch = { amount: "99000000", code: 3 };

@@ -141,6 +141,7 @@ function screens() {
     ["chain-refused", `transfers/${known.refusedLeg}`, "chain.refused"],
     ["reference", `find/${encodeURIComponent(ORDER)}`, "refund"],
     ["transaction", "transactions/410/ride:17", "sum.refundable"],
+    ["transaction-refused", "transactions/840/exceeds_credits", "refusal.exceeds_credits"],
     ["accounts", "accounts", "more"],
     ["nothing", `find/${known.neverSent}`, "find.nothing"],
     ["find", "find/", "find.how"],
@@ -530,6 +531,43 @@ test("a transaction that has moved no money says so", async () => {
   await end();
 });
 
+test("a refused transaction shows its time, its account and its numbers", async () => {
+  const { page, visit, see, end } = await open(await serve("--port", "0"));
+  for (const [cause, expected] of Object.entries({
+    below_min_balance: /balance of card:1, less .* 100.00 USD.* 75.00 USD.* below .* 90.00 USD/,
+    exceeds_credits: /balance of card:1, less .* 100.00 USD.* −250.00 USD.* below .* 0.00 USD/,
+    sources_insufficient: /balance of card:1, less .* 100.00 USD.* −25.00 USD.* below .* 0.00 USD/,
+    above_max_balance: /balance of card:1, plus .* 100.00 USD.* 125.00 USD.* above .* 110.00 USD/,
+    // The bank is a debit-side account, so its numbers are negated, as on its own page.
+    exceeds_debits: /balance of bank:1, less .* 100.00 USD.* −0.01 USD.* below .* 0.00 USD/,
+    above_max_debits: /debits of card:1, .* 0.00 USD.* 25.00 USD.* above .* 0.00 USD/,
+    above_max_credits: /credits of card:1, .* 100.00 USD.* 125.00 USD.* above .* 120.00 USD/,
+  })) {
+    await visit(`transactions/840/${cause}`);
+    assert.match((await lines(page, ".breach"))[0], expected);
+  }
+  for (const [ledger, id] of [
+    [840, "exceeds_credits"],
+    [410, "refused"],
+  ]) {
+    const { refusal } = await api(cluster)("GET", `/v1/ledgers/${ledger}/transactions/${id}`);
+    await visit(`transactions/${ledger}/${id}`);
+    await see(new Date(refusal.timestamp / 1e6).toLocaleTimeString("en-GB", { timeZone: "Asia/Seoul" }));
+  }
+  await end();
+});
+
+test("a frozen card's statement shows the note of a decline, which doesn't look like a payment", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("find/card:1");
+  const [note] = await lines(page, ".statement tbody tr:not(.day)");
+  assert.match(note, /^\d\d:\d\d:\d\d .* Declined: the card is frozen No money moved 100.00$/);
+  await inspect(page, "declined-card");
+  await page.getByRole("link", { name: "Payment" }).first().click();
+  await see(words["fate.zero"]);
+  await end();
+});
+
 test("a transaction is found in each named ledger, and in a ledger that the user gives", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   await visit("find/twice");
@@ -806,13 +844,17 @@ test("a token decides what a team's browser sees", async () => {
     const response = await fetch(`${address}api/${path}`, { headers: { authorization: `Bearer ${clerkToken}` } });
     return response.json();
   };
-  assert.deepEqual(await asClerk("ledgers/900/transaction?id=twice"), await asClerk("ledgers/410/transaction?id=none"));
+  const absent = await asClerk("ledgers/410/transaction?id=none");
+  assert.deepEqual(await asClerk("ledgers/900/transaction?id=twice"), absent);
+  assert.deepEqual(await asClerk("ledgers/840/transaction?id=exceeds_credits"), absent);
+  assert.deepEqual((await asClerk("references?reference=exceeds_credits&ledger=840")).transactions, []);
   assert.deepEqual(
     await asClerk(`references?reference=elsewhere&ledger=${UNNAMED_LEDGER}`),
     await asClerk("references?reference=none"),
   );
   const { refusal } = await asClerk("ledgers/410/transaction?id=refused");
   assert.deepEqual([refusal.account_id, refusal.account_reference], ["621", undefined], "it is of another ledger");
+  assert.equal(refusal.before, undefined);
 
   const clerk = await open(address);
   const enter = async ({ page, words }, text) => {
