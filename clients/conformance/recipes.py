@@ -33,6 +33,7 @@ def main():
     os.environ.update(shell)
     client = jangbu.Client(NODES, ca=shell["JANGBU_CA"], certificate=shell["JANGBU_CERT"], key=shell["JANGBU_KEY"])
 
+    sys.path.append(str(INDEX.parent))  # for cards.py
     sys.modules["common"] = ModuleType("common")
     run(INDEX, vars(sys.modules["common"]))
     for page in pages:
