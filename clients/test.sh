@@ -7,7 +7,7 @@
 #     --python, --typescript, --java, --go
 #                  one library: the scripts of conformance/, and planted bugs that they must find; 5,000 concurrent
 #                  calls while the leader is killed; and the installed package with its examples
-#     --recipes    the code of docs/guides/recipes
+#     --recipes    the code of docs/guides/recipes, and the card recipe against a model
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
 #     --generated  only on request: PHP and Ruby clients, generated from the OpenAPI document, call every route
@@ -281,6 +281,8 @@ test_recipes() {
     say "the recipes"
     start_cluster
     retried on_cluster conformance/recipes.py
+    say "the card recipe against a model, with a killed leader"
+    retried on_cluster conformance/card_model.py "${TEST_SEED:-0}"
 }
 
 test_contract() {

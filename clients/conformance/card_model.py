@@ -1,0 +1,278 @@
+#!/usr/bin/env python3
+"""Compares the card recipe (docs/guides/recipes/cards.py) with a model, on the real cluster: `card_model.py SEED`.
+
+Two instances receive random messages, duplicated and reordered. Meanwhile cards are frozen, holds expire, instances
+stall and crash, and the leader is killed. The model then replays the messages in the order in which the ledger answered
+them.
+
+What must hold: all copies of a message get the same answer; no approval exceeds a limit or passes a freeze; every
+decline had a reason while its message was in flight; only a request extends a hold; and all balances match.
+"""
+
+import os
+import random
+import signal
+import sys
+import time
+from collections import Counter, defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import jangbu
+from cluster import NODES, dev
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "docs/guides/recipes"))
+from cards import APPROVED, DECLINE, RECEIPT, Card, Issuer, Limit, Message
+
+PURCHASES_COUNT = 150
+THREADS_COUNT = 8
+DAYS = ["2027-01-30", "2027-01-31", "2027-02-01", "2027-02-02"]
+#: The holds of one card expire during the run, and those of the other cards never do.
+SHORT_SECONDS, LONG_SECONDS = 1, 100_000
+DEADLINE_SECONDS = 120
+OWN_REASON = "suspected fraud"
+
+
+def generate(rng):
+    """Returns the messages in their proper order, each with the card's settings at that time."""
+    messages = []
+    for index in range(PURCHASES_COUNT):
+        number, purchase = rng.randrange(4), f"p{index}"
+        limits = (Limit(f"card-{number} daily", "%Y-%m-%d", 300_00), Limit("team monthly", "%Y-%m", 2000_00))
+        credit_limit = 1500_00 if index < PURCHASES_COUNT * 0.8 else 200_00
+        hold_seconds = SHORT_SECONDS if number == 0 else LONG_SECONDS
+        card = Card(f"card-{number}", f"company-{number % 2}", credit_limit, limits, hold_seconds)
+
+        kinds = ["authorization"] if rng.random() < 0.9 else []
+        kinds += rng.choices(["increment", "reversal", "clearing", "refund"], [3, 3, 3, 1], k=rng.randrange(5))
+        days = DAYS[index * len(DAYS) // PURCHASES_COUNT :]
+        for position, kind in enumerate(kinds):
+            day = rng.choice(days) if position else days[0]
+            reverses = f"{purchase}-{rng.randrange(position or 1)}" if kind == "reversal" else ""
+            amount = rng.randrange(1, 80_00 if kind == "authorization" else 40_00)
+            final = rng.random() < 0.4
+            messages.append((card, Message(f"{purchase}-{position}", kind, purchase, amount, day, reverses, final)))
+    return messages
+
+
+def shuffled(rng, messages):
+    """Returns one to three copies of each message. Most stay close to their neighbours, and some are very late."""
+    copies = [
+        (index + rng.uniform(0, rng.choice([4, 4, 4, 200])), delivery)
+        for index, delivery in enumerate(messages)
+        for _ in range(rng.randint(1, 3))
+    ]
+    return [delivery for _, delivery in sorted(copies, key=lambda copy: copy[0])]
+
+
+class Crash(Exception):
+    pass
+
+
+class FaultyIssuer(Issuer):
+    """An instance that may disagree with the other, stall until a hold expires, or crash before it books a decline."""
+
+    def handle(self, card, message):
+        if message.is_request and random.random() < 0.05:
+            return self.decline(card, message, OWN_REASON)
+        return super().handle(card, message)
+
+    def _read(self, purchase_id):
+        purchase = super()._read(purchase_id)
+        # All copies of a message must stall, or another copy would be booked before the expiry.
+        if purchase.hold and purchase.hold.timeout == SHORT_SECONDS and purchase_id.endswith(("0", "3", "6")):
+            time.sleep(SHORT_SECONDS)
+        return purchase
+
+    def decline(self, card, message, reason):
+        if random.random() < 0.3:
+            raise Crash
+        return super().decline(card, message, reason)
+
+
+class Network:
+    """Delivers messages until they are answered, and records the answers."""
+
+    def __init__(self):
+        self.answers = defaultdict(set)
+        #: For each message, how many messages had been answered when it was first sent.
+        self.sent_after = {}
+
+    def deliver(self, issuer, card, message):
+        self.sent_after.setdefault(message.id, len(self.answers))
+        deadline = time.monotonic() + DEADLINE_SECONDS
+        while time.monotonic() < deadline:
+            try:
+                answer = issuer.handle(card, message)
+            except (Crash, jangbu.OutcomeUnknown, jangbu.Unavailable, jangbu.Overloaded):
+                continue
+            self.answers[message.id].add(answer)
+            return
+        raise TimeoutError(f"no answer to {message}")
+
+
+class Model:
+    """The totals of the accounts, by name, after messages that arrive one at a time."""
+
+    def __init__(self):
+        self.debits, self.credits, self.pending = Counter(), Counter(), Counter()
+        self.frozen, self.approved, self.settled = set(), set(), set()
+        #: By purchase: the accounts that it debits, what it holds, and its approvals minus reversals and clearings.
+        self.payers, self.held, self.net = {}, Counter(), Counter()
+        #: The reversals that wait for a request, by the request's id.
+        self.early = Counter()
+
+    def payers_of(self, card, message):
+        first = [card.funding, card.name, f"{card.name} daily {message.day}", f"team monthly {message.day[:7]}"]
+        return self.payers.get(message.purchase, first)
+
+    def growth(self, purchase, change):
+        """Returns by how much a purchase's hold grows if its net amount changes."""
+        net = self.net[purchase]
+        return max(max(0, net + change) - max(0, net), -self.held[purchase])
+
+    def allows(self, card, message):
+        if f"{card.name} gate" in self.frozen or message.purchase in self.settled:
+            return False
+        growth = self.growth(message.purchase, message.amount - self.early[message.id])
+        funding, _, day, month = self.payers_of(card, message)
+        bounds = {
+            funding: self.credits[funding] + card.credit_limit,
+            day: card.limits[0].amount,
+            month: card.limits[1].amount,
+        }
+        return all(self.debits[name] + self.pending[name] + growth <= bound for name, bound in bounds.items())
+
+    def apply(self, card, message):
+        purchase, amount, change = message.purchase, message.amount, 0
+        if message.kind == "refund":
+            self.debits.update({"network": amount, card.name: amount})
+            self.credits.update({card.name: amount, card.funding: amount})
+        elif message.kind == "reversal" and message.reverses in self.approved:
+            change = -amount
+        elif message.kind == "reversal":
+            self.early[message.reverses] += amount
+        elif message.kind == "clearing":
+            payers = self.payers[purchase] = self.payers_of(card, message)
+            self.debits.update(dict.fromkeys(payers, amount))
+            self.credits.update(dict.fromkeys([*payers[1:], "network"], amount))
+            change = -amount
+            if message.final:
+                self.settled.add(purchase)
+                self.reserve(purchase, -self.held[purchase])
+        else:
+            self.payers[purchase] = self.payers_of(card, message)
+            self.approved.add(message.id)
+            change = amount - self.early[message.id]
+        self.reserve(purchase, self.growth(purchase, change))
+        self.net[purchase] += change
+
+    def reserve(self, purchase, amount):
+        self.held[purchase] += amount
+        self.pending.update(dict.fromkeys(self.payers.get(purchase, []), amount))
+
+
+def connect():
+    shell = dev("env")
+    return jangbu.Client(
+        NODES, ca=shell["JANGBU_CA"], certificate=shell["JANGBU_CERT"], key=shell["JANGBU_KEY"], timeout=60
+    )
+
+
+def send(rng, admin, deliveries):
+    """Sends the deliveries to two instances. Freezes a card now and then, and kills the leader halfway."""
+    network = Network()
+    issuers = [FaultyIssuer(connect(), admin.ledger, admin.secret) for _ in range(2)]
+    leader = next(node for node in dev("status")["nodes"] if node["role"] == "Leader")
+    with ThreadPoolExecutor(THREADS_COUNT) as threads:
+        calls = [threads.submit(network.deliver, rng.choice(issuers), *delivery) for delivery in deliveries]
+        for index, call in enumerate(calls):
+            call.result()
+            if index == len(calls) // 2:
+                os.kill(leader["pid"], signal.SIGKILL)
+                assert not calls[-1].done(), "the leader must die while messages are sent"
+            if index % 100 == 0:
+                gate, other = admin.account("card-1 gate"), admin.account("messages")
+                flag = "unfreezing" if index % 200 else "freezing"
+                control = jangbu.Transfer(admin.client.next_id(), gate, other, 0, admin.ledger, 20, flags=[flag])
+                admin.client.create_transfer(control)
+    dev("restart")
+    return network
+
+
+def history(admin):
+    """Returns the ledger's change events, after the short holds have expired."""
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    while admin.client.get_account(admin.account("card-0")).debits_pending:
+        assert time.monotonic() < deadline, "the holds of card-0 don't expire"
+        time.sleep(0.1)
+    events = []
+    for page in admin.client.events(ledger=admin.ledger):
+        events += page.events
+        if not page.has_more:
+            return events
+
+
+def replay(events, messages, network):
+    """Checks each answer against the model, and returns the model."""
+    model = Model()
+    unanswered = {message.id: (card, message) for card, message in messages}
+    # A decline is booked some time after its refusal, so its reason may have gone by then.
+    declinable = set()
+    expires_at = {}
+    for event in events:
+        # A hold ends exactly on time, but the event that releases its amount may come later.
+        for purchase in expires_at:
+            if expires_at[purchase] <= event.timestamp:
+                model.held[purchase] = 0
+
+        transfer = event.transfer
+        if event.type == "two_phase_expired":
+            model.pending[event.debit_account.reference] -= transfer.amount
+        elif "freezing" in transfer.flags or "unfreezing" in transfer.flags:
+            model.frozen ^= {event.debit_account.reference}
+        elif transfer.code in (RECEIPT, DECLINE):
+            card, message = unanswered.pop(transfer.leg.transaction_id.removeprefix("message:"))
+            answer = APPROVED if transfer.code == RECEIPT else transfer.memo
+            assert network.answers[message.id] == {answer}, f"{message} got {network.answers[message.id]}"
+            if answer == APPROVED:
+                assert not message.is_request or model.allows(card, message), f"{message} was wrongly approved"
+                model.apply(card, message)
+                expires_at.pop(message.purchase, None)
+            elif OWN_REASON not in answer:
+                assert message.id in declinable, f"{message} was wrongly declined: {answer}"
+        elif event.type == "two_phase_pending" and transfer.leg.index == 0:
+            expires_at[message.purchase] = event.timestamp + transfer.timeout * 10**9
+            if card.hold_seconds == LONG_SECONDS:
+                assert (transfer.timeout == LONG_SECONDS) == message.is_request, f"{message} set the wrong timeout"
+
+        answered_count = len(messages) - len(unanswered)
+        for id, (its_card, waiting) in unanswered.items():
+            if waiting.is_request and network.sent_after[id] <= answered_count and not model.allows(its_card, waiting):
+                declinable.add(id)
+    assert not unanswered, f"{list(unanswered)} aren't in the ledger"
+    return model
+
+
+def main(seed):
+    rng = random.Random(seed)
+    admin = Issuer(connect(), ledger=1000 + seed % 10**9, secret=rng.randbytes(32))
+    messages = generate(rng)
+    deliveries = shuffled(rng, messages)
+    network = send(rng, admin, deliveries)
+    model = replay(history(admin), messages, network)
+
+    accounts = {account.reference: account for account in admin.client.query_accounts(ledger=admin.ledger)}
+    for name in sorted({*accounts, *model.debits}):
+        account = accounts[name]
+        actual = (account.debits_posted, account.credits_posted, account.debits_pending)
+        expected = (model.debits[name], model.credits[name], model.pending[name])
+        assert actual == expected, f"{name} has {actual}, but the model has {expected}"
+
+    answers = [answer for (answer,) in network.answers.values()]
+    reasons = {word: sum(word in answer for answer in answers) for word in ("spending", "credit", "frozen", "final")}
+    assert all(reasons.values()), f"the messages must cause each kind of decline: {reasons}"
+    print(f"seed {seed}: {len(messages)} messages in {len(deliveries)} deliveries match the model; declined: {reasons}")
+
+
+main(int(sys.argv[1]))
