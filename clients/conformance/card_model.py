@@ -7,6 +7,8 @@ them.
 
 What must hold: all copies of a message get the same answer; no approval exceeds a limit or passes a freeze; every
 decline had a reason while its message was in flight; only a request extends a hold; and all balances match.
+
+A few direct cases come first, for mistakes that the random messages don't make.
 """
 
 import os
@@ -16,6 +18,8 @@ import sys
 import time
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import jangbu
@@ -35,9 +39,11 @@ OWN_REASON = "suspected fraud"
 
 def generate(rng):
     """Returns the messages in their proper order, each with the card's settings at that time."""
-    messages = []
+    messages, counts = [], Counter()
     for index in range(PURCHASES_COUNT):
-        number, purchase = rng.randrange(4), f"p{index}"
+        number = rng.randrange(4)
+        counts[number] += 1
+        purchase = f"p{counts[number]}"  # Different cards use the same ids.
         limits = (Limit(f"card-{number} daily", "%Y-%m-%d", 300_00), Limit("team monthly", "%Y-%m", 2000_00))
         credit_limit = 1500_00 if index < PURCHASES_COUNT * 0.8 else 200_00
         hold_seconds = SHORT_SECONDS if number == 0 else LONG_SECONDS
@@ -48,10 +54,10 @@ def generate(rng):
         days = DAYS[index * len(DAYS) // PURCHASES_COUNT :]
         for position, kind in enumerate(kinds):
             day = rng.choice(days) if position else days[0]
-            reverses = f"{purchase}-{rng.randrange(position or 1)}" if kind == "reversal" else ""
+            reverses = f"m{index}-{rng.randrange(position or 1)}" if kind == "reversal" else ""
             amount = rng.randrange(1, 80_00 if kind == "authorization" else 40_00)
             final = rng.random() < 0.4
-            messages.append((card, Message(f"{purchase}-{position}", kind, purchase, amount, day, reverses, final)))
+            messages.append((card, Message(f"m{index}-{position}", kind, purchase, amount, day, reverses, final)))
     return messages
 
 
@@ -77,8 +83,8 @@ class FaultyIssuer(Issuer):
             return self.decline(card, message, OWN_REASON)
         return super().handle(card, message)
 
-    def _read(self, purchase_id):
-        purchase = super()._read(purchase_id)
+    def _read(self, card, purchase_id):
+        purchase = super()._read(card, purchase_id)
         # All copies of a message must stall, or another copy would be booked before the expiry.
         if purchase.hold and purchase.hold.timeout == SHORT_SECONDS and purchase_id.endswith(("0", "3", "6")):
             time.sleep(SHORT_SECONDS)
@@ -116,25 +122,32 @@ class Model:
 
     def __init__(self):
         self.debits, self.credits, self.pending = Counter(), Counter(), Counter()
-        self.frozen, self.approved, self.settled = set(), set(), set()
-        #: By purchase: the accounts that it debits, what it holds, and its approvals minus reversals and clearings.
-        self.payers, self.held, self.net = {}, Counter(), Counter()
-        #: The reversals that wait for a request, by the request's id.
-        self.early = Counter()
+        self.frozen, self.settled = set(), set()
+        #: By card and purchase id: the accounts that the purchase debits, what it holds, and what has cleared.
+        self.payers, self.held, self.cleared = {}, Counter(), Counter()
+        #: By card and purchase id: the approved requests whose hold hasn't expired, and those whose hold has.
+        self.live, self.expired = defaultdict(list), defaultdict(list)
+        #: The total of each request's reversals, by the request's id.
+        self.reversed = Counter()
 
     def payers_of(self, card, message):
         first = [card.funding, card.name, f"{card.name} daily {message.day}", f"team monthly {message.day[:7]}"]
-        return self.payers.get(message.purchase, first)
+        return self.payers.get((card.name, message.purchase), first)
 
-    def growth(self, purchase, change):
-        """Returns by how much a purchase's hold grows if its net amount changes."""
-        net = self.net[purchase]
-        return max(max(0, net + change) - max(0, net), -self.held[purchase])
+    def unreversed(self, requests):
+        return sum(request.amount - min(request.amount, self.reversed[request.id]) for request in requests)
+
+    def growth(self, purchase, *new_requests):
+        """Returns by how much a purchase's hold must grow. Clearings use up the expired requests first."""
+        cleared = max(0, self.cleared[purchase] - self.unreversed(self.expired[purchase]))
+        due = 0 if purchase in self.settled else self.unreversed([*self.live[purchase], *new_requests])
+        return max(0, due - cleared) - self.held[purchase]
 
     def allows(self, card, message):
-        if f"{card.name} gate" in self.frozen or message.purchase in self.settled:
+        purchase = (card.name, message.purchase)
+        if f"{card.name} gate" in self.frozen or purchase in self.settled:
             return False
-        growth = self.growth(message.purchase, message.amount - self.early[message.id])
+        growth = self.growth(purchase, message)
         funding, _, day, month = self.payers_of(card, message)
         bounds = {
             funding: self.credits[funding] + card.credit_limit,
@@ -144,32 +157,29 @@ class Model:
         return all(self.debits[name] + self.pending[name] + growth <= bound for name, bound in bounds.items())
 
     def apply(self, card, message):
-        purchase, amount, change = message.purchase, message.amount, 0
+        purchase, amount = (card.name, message.purchase), message.amount
         if message.kind == "refund":
             self.debits.update({"network": amount, card.name: amount})
             self.credits.update({card.name: amount, card.funding: amount})
-        elif message.kind == "reversal" and message.reverses in self.approved:
-            change = -amount
         elif message.kind == "reversal":
-            self.early[message.reverses] += amount
+            self.reversed[message.reverses] += amount
         elif message.kind == "clearing":
             payers = self.payers[purchase] = self.payers_of(card, message)
             self.debits.update(dict.fromkeys(payers, amount))
             self.credits.update(dict.fromkeys([*payers[1:], "network"], amount))
-            change = -amount
+            self.cleared[purchase] += amount
             if message.final:
                 self.settled.add(purchase)
-                self.reserve(purchase, -self.held[purchase])
         else:
             self.payers[purchase] = self.payers_of(card, message)
-            self.approved.add(message.id)
-            change = amount - self.early[message.id]
-        self.reserve(purchase, self.growth(purchase, change))
-        self.net[purchase] += change
+            self.live[purchase].append(message)
+        growth = self.growth(purchase)
+        self.held[purchase] += growth
+        self.pending.update(dict.fromkeys(self.payers.get(purchase, []), growth))
 
-    def reserve(self, purchase, amount):
-        self.held[purchase] += amount
-        self.pending.update(dict.fromkeys(self.payers.get(purchase, []), amount))
+    def expire(self, purchase):
+        self.held[purchase] = 0
+        self.expired[purchase] += self.live.pop(purchase, [])
 
 
 def connect():
@@ -177,6 +187,90 @@ def connect():
     return jangbu.Client(
         NODES, ca=shell["JANGBU_CA"], certificate=shell["JANGBU_CERT"], key=shell["JANGBU_KEY"], timeout=60
     )
+
+
+def set_flag(admin, name, flag):
+    account, other = admin.account(name), admin.account("messages")
+    control = jangbu.Transfer(admin.client.next_id(), account, other, 0, admin.ledger, 20, flags=[flag])
+    admin.client.create_transfer(control)
+
+
+def held(admin, name):
+    return admin.client.get_account(admin.account(name)).debits_pending
+
+
+def wait_for_expiry(admin, name):
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    while held(admin, name):
+        assert time.monotonic() < deadline, f"the holds of {name} don't expire"
+        time.sleep(0.1)
+
+
+@contextmanager
+def raises(error_class, start=""):
+    try:
+        yield
+    except error_class as error:
+        assert str(error).startswith(start), error
+    else:
+        raise AssertionError(f"no {error_class.__name__} that starts with {start!r}")
+
+
+def check_mistakes(issuer):
+    """Each invalid message raises an error that starts with the field's name."""
+    card = Card("mistakes", "mistakes funding", 100_00)
+    approved = Message("a1", "authorization", "a", 10_00, DAYS[0])
+    declined = Message("a2", "authorization", "a", 900_00, DAYS[0])
+    invalid = dict(id="a+b", kind="Clearing", purchase="", amount=-1, day="", reverses="a0", final="no")
+    for name, value in invalid.items():
+        with raises(ValueError, name):
+            replace(approved, **{name: value})
+    with raises(ValueError, "reverses"):
+        replace(approved, kind="reversal")
+    with raises(ValueError, "hold_seconds"):
+        replace(card, hold_seconds=0)
+    with raises(ValueError, "kind"):
+        issuer.decline(card, replace(approved, kind="clearing"), OWN_REASON)
+
+    for message in (approved, declined):
+        assert (issuer.handle(card, message) == APPROVED) == (message is approved)
+        for change in (dict(amount=1), dict(kind="clearing"), dict(purchase="other")):
+            with raises(ValueError, "id"):
+                issuer.handle(card, replace(message, **change))
+        with raises(ValueError, "id"):
+            issuer.handle(replace(card, name="other"), message)
+        with raises(ValueError, "id"):
+            issuer.decline(card, replace(message, purchase="other"), OWN_REASON)
+    assert held(issuer, card.funding) == 10_00
+
+
+def check_frozen_funding(issuer):
+    """A clearing that was refused is booked once the cause is gone."""
+    card = Card("thawed", "thawed funding", 100_00)
+    clearing = Message("b1", "clearing", "b", 5_00, DAYS[0])
+    set_flag(issuer, card.funding, "freezing")
+    answer = issuer.handle(card, Message("b2", "authorization", "b", 5_00, DAYS[0]))
+    assert answer == "Declined 5.00: the account thawed funding is frozen", answer
+    for _ in range(2):
+        with raises(jangbu.StepRefused):
+            issuer.handle(card, clearing)
+    set_flag(issuer, card.funding, "unfreezing")
+    assert issuer.handle(card, clearing) == APPROVED
+
+
+def check_expired_request(issuer):
+    """Reversing or clearing an expired authorization doesn't release a later increment."""
+    card = Card("late", "late funding", 100_00)
+    issuer.handle(replace(card, hold_seconds=SHORT_SECONDS), Message("c1", "authorization", "c", 60_00, DAYS[0]))
+    wait_for_expiry(issuer, card.name)
+    for message, expected in [
+        (Message("c2", "increment", "c", 50_00, DAYS[0]), 50_00),
+        (Message("c3", "reversal", "c", 20_00, DAYS[0], reverses="c1"), 50_00),
+        (Message("c4", "reversal", "c", 10_00, DAYS[0], reverses="c2"), 40_00),
+        (Message("c5", "clearing", "c", 45_00, DAYS[0], final=False), 35_00),
+    ]:
+        issuer.handle(card, message)
+        assert held(issuer, card.name) == expected, f"{message} leaves {held(issuer, card.name)} on hold"
 
 
 def send(rng, admin, deliveries):
@@ -192,20 +286,14 @@ def send(rng, admin, deliveries):
                 os.kill(leader["pid"], signal.SIGKILL)
                 assert not calls[-1].done(), "the leader must die while messages are sent"
             if index % 100 == 0:
-                gate, other = admin.account("card-1 gate"), admin.account("messages")
-                flag = "unfreezing" if index % 200 else "freezing"
-                control = jangbu.Transfer(admin.client.next_id(), gate, other, 0, admin.ledger, 20, flags=[flag])
-                admin.client.create_transfer(control)
+                set_flag(admin, "card-1 gate", "unfreezing" if index % 200 else "freezing")
     dev("restart")
     return network
 
 
 def history(admin):
     """Returns the ledger's change events, after the short holds have expired."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while admin.client.get_account(admin.account("card-0")).debits_pending:
-        assert time.monotonic() < deadline, "the holds of card-0 don't expire"
-        time.sleep(0.1)
+    wait_for_expiry(admin, "card-0")
     events = []
     for page in admin.client.events(ledger=admin.ledger):
         events += page.events
@@ -224,7 +312,7 @@ def replay(events, messages, network):
         # A hold ends exactly on time, but the event that releases its amount may come later.
         for purchase in expires_at:
             if expires_at[purchase] <= event.timestamp:
-                model.held[purchase] = 0
+                model.expire(purchase)
 
         transfer = event.transfer
         if event.type == "two_phase_expired":
@@ -238,11 +326,11 @@ def replay(events, messages, network):
             if answer == APPROVED:
                 assert not message.is_request or model.allows(card, message), f"{message} was wrongly approved"
                 model.apply(card, message)
-                expires_at.pop(message.purchase, None)
+                expires_at.pop((card.name, message.purchase), None)
             elif OWN_REASON not in answer:
                 assert message.id in declinable, f"{message} was wrongly declined: {answer}"
         elif event.type == "two_phase_pending" and transfer.leg.index == 0:
-            expires_at[message.purchase] = event.timestamp + transfer.timeout * 10**9
+            expires_at[card.name, message.purchase] = event.timestamp + transfer.timeout * 10**9
             if card.hold_seconds == LONG_SECONDS:
                 assert (transfer.timeout == LONG_SECONDS) == message.is_request, f"{message} set the wrong timeout"
 
@@ -257,6 +345,9 @@ def replay(events, messages, network):
 def main(seed):
     rng = random.Random(seed)
     admin = Issuer(connect(), ledger=1000 + seed % 10**9, secret=rng.randbytes(32))
+    for check in (check_mistakes, check_frozen_funding, check_expired_request):
+        check(Issuer(admin.client, admin.ledger + 10**9, admin.secret))
+
     messages = generate(rng)
     deliveries = shuffled(rng, messages)
     network = send(rng, admin, deliveries)

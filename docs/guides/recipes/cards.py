@@ -5,13 +5,15 @@ books the message as one group of linked steps. Two transaction ids in that grou
 
 * `message:{id}` is a payment of 0: either the message's receipt, or the note that declines it. An id can be booked only
   once, so a message has only one answer.
-* `purchase:{id}:{n}` is booked by the purchase's nth message. It holds the amount that is still reserved, or pays 0 if
+* `purchase:{key}:{n}` is booked by the purchase's nth message. It holds the amount that is still reserved, or pays 0 if
   nothing is. If two instances read the same state, only one can book this id, and the other reads again.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
 import time
 from dataclasses import asdict, dataclass, field
 from datetime import date
@@ -50,16 +52,17 @@ class Card:
     limits: tuple[Limit, ...] = ()
     hold_seconds: int = 7 * 24 * 3600
 
+    def __post_init__(self):
+        require(self.hold_seconds > 0, "hold_seconds must be at least 1")
+
 
 @dataclass(frozen=True)
 class Message:
-    """A message from the network. Its ids have at most 40 characters, so that it fits into its receipt's memo."""
+    """A message from the network. A duplicate must be equal in every field."""
 
-    #: A duplicate has the same id.
     id: str
-    #: "authorization", "increment", "reversal", "clearing" or "refund".
     kind: str
-    #: The id that all messages of one purchase share.
+    #: The id that all messages of one purchase share. Another card can have a purchase with the same id.
     purchase: str
     #: The amount that this message adds, releases, charges or refunds. It isn't a running total.
     amount: int
@@ -69,6 +72,18 @@ class Message:
     reverses: str = ""
     #: In a clearing, whether it is the purchase's last one.
     final: bool = True
+
+    def __post_init__(self):
+        kinds = ("authorization", "increment", "reversal", "clearing", "refund")
+        require(self.kind in kinds, f"kind must be one of {kinds}")
+        require(type(self.amount) is int and 0 <= self.amount < 10**18, "amount must be an integer from 0 to 10^18 - 1")
+        require(re.fullmatch(r"\d{4}-\d\d-\d\d", self.day) and date.fromisoformat(self.day), "day must be YYYY-MM-DD")
+        require(type(self.final) is bool, "final must be True or False")
+        require(self.kind == "reversal" or not self.reverses, "reverses is allowed only in a reversal")
+        # The ids must be valid in a transaction id, and the message must fit into its receipt's memo.
+        for name in ("id", "purchase", "reverses") if self.kind == "reversal" else ("id", "purchase"):
+            is_valid = re.fullmatch(r"[A-Za-z0-9._:-]{1,40}", getattr(self, name))
+            require(is_valid, f"{name} must have 1 to 40 letters, digits or characters from ._:-")
 
     @property
     def is_request(self):
@@ -80,7 +95,7 @@ class Message:
 class Purchase:
     """A purchase, as read from the ledger."""
 
-    #: The answer to each message, by its id.
+    #: The answer to each message, by the digest of its card and its fields.
     answers: dict[str, str] = field(default_factory=dict)
     #: The messages that weren't declined, in booking order.
     messages: list[Message] = field(default_factory=list)
@@ -103,47 +118,61 @@ class Issuer:
     def handle(self, card, message):
         """Returns `APPROVED`, or the reason for the decline. After any error, it is safe to call this again."""
         for _ in range(ROUNDS_MAX):
-            purchase = self._read(message.purchase)
-            if message.id in purchase.answers:
-                return purchase.answers[message.id]
+            purchase = self._read(card, message.purchase)
+            if answer := purchase.answers.get(digest(card, message)):
+                return answer
             if message.is_request and is_settled(purchase.messages):
                 return self.decline(card, message, "the purchase has had its final clearing")
             try:
-                self.client.together(*self._group(card, purchase, message))
+                self._book(self._group(card, purchase, message), retry=not message.is_request)
                 return APPROVED
-            except AlreadyBooked:
-                continue  # Another instance has booked this message.
-            except StepRefused as refusal:
-                if refusal.cause == "transaction_expired" or any(result.booked for result in refusal.results):
+            except (AlreadyBooked, StepRefused) as error:
+                if isinstance(error, AlreadyBooked) or error.results[0].booked:
+                    return self._earlier_answer(card, message)
+                if error.cause in ("transaction_expired", "step_already_booked"):
                     continue  # The purchase has changed since it was read.
                 if not message.is_request:
                     raise
-                return self.decline(card, message, self._explain(refusal))
-        raise RuntimeError(f"failed to book message {message.id}: check whether another purchase has used its id")
+                return self.decline(card, message, self._explain(card, error))
+        raise TimeoutError(f"purchase {message.purchase} is too busy: call handle again later")
 
     def decline(self, card, message, reason):
         """Declines a request, unless it already has an answer. Returns the answer to send to the network."""
-        memo = f"Declined {money(message.amount)}: {reason}"
-        memo = memo.encode()[:MEMO_BYTES_MAX].decode(errors="ignore")
-        note = self._items(["messages", card.name], 0, DECLINE)
+        require(message.is_request, f"kind is {message.kind}, which can't be declined")
+        memo = f"Declined {money(message.amount)}: {reason}".encode()[:MEMO_BYTES_MAX].decode(errors="ignore")
         try:
-            self.transactions.pay(f"message:{message.id}", note, reference=message.purchase, memo=memo)
+            self._book([self._record(card, message, ["messages", card.name], DECLINE, memo)], retry=True)
             return memo
         except AlreadyBooked:
-            return self._read(message.purchase).answers[message.id]
+            return self._earlier_answer(card, message)
 
-    def _read(self, purchase_id):
-        """Reads a purchase. All its steps have the purchase's id as their reference."""
+    def _book(self, group, retry):
+        try:
+            self.client.together(*group)
+        except StepRefused as refusal:
+            if not retry or refusal.next_attempt is None:
+                raise
+            # The refusal may have been stored by an earlier call, so make a new attempt.
+            self.client.together(*group, attempt=refusal.next_attempt)
+
+    def _earlier_answer(self, card, message):
+        answer = self._read(card, message.purchase).answers.get(digest(card, message))
+        require(answer, f"id {message.id} was already used for a different message or card")
+        return answer
+
+    def _read(self, card, purchase_id):
+        """Reads a card's purchase. All its steps have the purchase's id as their reference."""
         purchase = Purchase()
         for transfer in self.client.query_transfers(ledger=self.ledger, reference=purchase_id):
             if transfer.code == DECLINE:
-                purchase.answers[transfer.leg.transaction_id.removeprefix("message:")] = transfer.memo
+                purchase.answers[transfer.leg.item] = transfer.memo
             elif transfer.code == RECEIPT:
                 message = Message(**json.loads(transfer.memo))
-                purchase.answers[message.id] = APPROVED
-                purchase.messages.append(message)
+                if transfer.leg.item == digest(card, message):  # Otherwise, it belongs to another card.
+                    purchase.answers[transfer.leg.item] = APPROVED
+                    purchase.messages.append(message)
         if purchase.messages:
-            latest = self.transactions.get(f"purchase:{purchase_id}:{len(purchase.messages)}")
+            latest = self.transactions.get(f"purchase:{digest(card, purchase_id)}:{len(purchase.messages)}")
             if latest.state == "held":
                 purchase.hold = latest.steps[0].legs[0]
         return purchase
@@ -165,8 +194,7 @@ class Issuer:
             conditions = [Condition(self.account(name), max_debits=cap) for name, cap in caps.items()]
             conditions.append(Condition(self.account(card.funding), min_balance=-card.credit_limit))
 
-        receipt = self._items([source, "messages"], 0, RECEIPT)
-        group = [steps.pay(f"message:{message.id}", receipt, reference=reference, memo=json.dumps(asdict(message)))]
+        group = [self._record(card, message, [source, "messages"], RECEIPT, json.dumps(asdict(message)))]
         if purchase.hold:
             group.append(steps.void(purchase.hold.leg.transaction_id, reference=reference))
         if message.kind == "clearing":
@@ -176,18 +204,24 @@ class Issuer:
             items = self._items(["network", card.name, card.funding], message.amount, REFUND)
             group.append(steps.pay(f"refund:{message.id}", items, reference=reference))
 
-        # The change applies to what is held now, so that an expired amount isn't reserved again.
-        held = purchase.hold.amount if purchase.hold else 0
-        rest = held + outstanding(messages) - outstanding(purchase.messages)
-        next_id = f"purchase:{message.purchase}:{len(messages)}"
+        # A hold's memo names the first message that it covers, so that an expired amount isn't reserved again.
+        memo = purchase.hold.memo if purchase.hold else f"Held since {message.id}"
+        rest = amount_to_hold(messages, since=memo.removeprefix("Held since "))
+        next_id = f"purchase:{digest(card, message.purchase)}:{len(messages)}"
         if rest > 0:
             items = self._items(route, rest, PURCHASE)
             timeout = card.hold_seconds if message.is_request else seconds_left(purchase.hold)
-            group.append(steps.hold(next_id, items, timeout, reference=reference, conditions=conditions))
+            group.append(steps.hold(next_id, items, timeout, reference=reference, memo=memo, conditions=conditions))
         else:
             items = self._items(["network", "messages"], 0, NO_HOLD)
             group.append(steps.pay(next_id, items, reference=reference, conditions=conditions))
         return group
+
+    def _record(self, card, message, route, code, memo):
+        """Returns the step that books a receipt or a note. Its item's name identifies the card and the message."""
+        payer, payee = map(self.account, route)
+        item = Item(digest(card, message), 0, code, sources=[Source(payer)], to=payee)
+        return self.steps.pay(f"message:{message.id}", [item], reference=message.purchase, memo=memo)
 
     def _items(self, route, amount, code):
         """Returns the items that pass an amount along a list of accounts."""
@@ -197,12 +231,12 @@ class Issuer:
             for number, (payer, payee) in enumerate(zip(accounts, accounts[1:]), start=1)
         ]
 
-    def _explain(self, refusal):
-        if refusal.cause == "debit_account_frozen":
-            return "the card is frozen"
-        if refusal.cause not in ("above_max_debits", "below_min_balance"):
+    def _explain(self, card, refusal):
+        if refusal.cause not in ("debit_account_frozen", "above_max_debits", "below_min_balance"):
             return refusal.cause
         name = self.client.get_account(refusal.account_id).reference
+        if refusal.cause == "debit_account_frozen":
+            return "the card is frozen" if name == f"{card.name} gate" else f"the account {name} is frozen"
         change = f"from {money(refusal.before)} to {money(refusal.after)}"
         if refusal.cause == "above_max_debits":
             return f"spending on {name} would go {change}, and its limit is {money(refusal.limit)}"
@@ -215,14 +249,18 @@ class Issuer:
         return id
 
 
-def outstanding(messages):
-    """Returns the amount that is approved, but neither reversed nor cleared. The messages' order doesn't matter."""
+def amount_to_hold(messages, since):
+    """Returns what is approved, but neither reversed nor cleared. Requests before the message `since` hold nothing."""
     if is_settled(messages):
         return 0
-    approved = {each.id: each.amount for each in messages if each.is_request}
-    released = sum(each.amount for each in messages if each.kind == "reversal" and each.reverses in approved)
+    left = {each.id: each.amount for each in messages if each.is_request}
+    for each in messages:
+        if each.reverses in left:
+            left[each.reverses] = max(0, left[each.reverses] - each.amount)
     cleared = sum(each.amount for each in messages if each.kind == "clearing")
-    return max(0, sum(approved.values()) - released - cleared)
+    ids = [each.id for each in messages]
+    unexpired = sum(left.get(id, 0) for id in ids[ids.index(since) :])
+    return max(0, min(unexpired, sum(left.values()) - cleared))
 
 
 def is_settled(messages):
@@ -233,6 +271,16 @@ def seconds_left(hold):
     """Returns the timeout that keeps a hold's expiry time. It is at least 1, because a timeout of 0 never expires."""
     expires_at = hold.timestamp / 1e9 + hold.timeout
     return max(1, int(expires_at - time.time()))
+
+
+def digest(card, value):
+    """Returns 32 characters that identify one card's message or purchase id."""
+    return hashlib.sha256(json.dumps([card.name, value], default=asdict).encode()).hexdigest()[:32]
+
+
+def require(condition, error):
+    if not condition:
+        raise ValueError(error)
 
 
 def money(cents):
