@@ -5,6 +5,7 @@ A page's `python` and `sh` blocks are a program of their own, which can import t
 rows of a page's tables of postings must be among the transfers that the page books, in the same order.
 """
 
+import ast
 import os
 import re
 import subprocess
@@ -21,6 +22,8 @@ INDEX = ROOT / "docs/guides/recipes/README.md"
 TESTING = INDEX.with_name("testing.md")
 #: This page isn't a recipe, but its example uses the recipes' setup.
 RETRIES = ROOT / "docs/concepts/retries.md"
+#: After a refusal, these functions are called with a new transaction id, so they need no further attempt.
+NEW_ID_EACH_TIME = {"payout.hold_balance", "promo-credit.sweep", "usage-credits.reserve", "usage-credits.expire_grants"}
 
 
 def main():
@@ -56,6 +59,16 @@ def run(page, variables):
             # Blank lines in the place of the prose give a traceback the page's line numbers.
             source = "\n" * text.count("\n", 0, block.start(2)) + block[2]
             exec(compile(source, str(page), "exec"), variables)
+            check_attempts(page, source)
+
+
+def check_attempts(page, source):
+    """Checks that each function that moves money can send another attempt. Otherwise, one refusal blocks it forever."""
+    for function in ast.walk(ast.parse(source)):
+        if isinstance(function, ast.FunctionDef) and page != INDEX:
+            name, code = f"{page.stem}.{function.name}", ast.unparse(function)
+            if re.search(r"transactions\.(pay|hold|capture|refund)\(|\.together\(", code):
+                assert "attempt=" in code or name in NEW_ID_EACH_TIME, f"{name} always sends attempt 1"
 
 
 def booked_after(client, timestamp):
