@@ -181,6 +181,13 @@ class Reconciliation(unittest.TestCase):
         pay("9", "11-16", "listed-twice")
         pay("10", "11-17", "booked-twice", amount="500")
         pay("11", "11-17", "booked-twice", amount="500")
+        pay("12", "11-20", "cleared-twice", amount="300")
+        pay("13", "11-21", "cleared-twice", amount="700")
+        pay("14", "11-22", "same-total", amount="300")
+        pay("15", "11-22", "same-total", amount="700")
+        refund = dict(ledger=978, transaction_id="1", step="refund", reference="refunded-twice")
+        refund |= dict(items=[dict(amount="300")], effective_at=str(nanoseconds("2025-11-23T12:00+01:00")))
+        books.create("steps", [refund | dict(refund_id=id) for id in ("1", "2")])
         transfer = dict(debit_account_id="1", credit_account_id="2", amount="1000", ledger=978, code=1)
         transfer |= dict(reference="sent-twice", flags=["backdated"], effective_at=str(DAY_ENDS["2025-11-03"]))
         books.create("transfers", [transfer | dict(id=id) for id in ("1", "2")])
@@ -203,6 +210,13 @@ class Reconciliation(unittest.TestCase):
             "2025-11-17,booked-twice,10.00",
             "2025-11-04,sent-twice,10.00",
             "2025-11-19,,3.00",
+            "2025-11-19,,-3.00",
+            "2025-11-20,cleared-twice,7.00",
+            "2025-11-21,cleared-twice,3.00",
+            "2025-11-22,same-total,5.00",
+            "2025-11-22,same-total,5.00",
+            "2025-11-23,refunded-twice,-6.00",
+            "2025-12-03,after-the-grace-days,10.00",
         ]
         expected = [
             "2025-11-01,only-booked,,10.00,missing from the file",
@@ -212,9 +226,19 @@ class Reconciliation(unittest.TestCase):
             "2025-11-15,other-day,10.00,10.00,different days",
             "2025-11-16,listed-twice,10.00,10.00,duplicate in the file",
             "2025-11-17,booked-twice,10.00,10.00,duplicate in the ledger",
-            "2025-11-19,,3.00,,missing from the ledger",
+            "2025-11-19,,-3.00,,no reference",
+            "2025-11-19,,3.00,,no reference",
+            "2025-11-20,cleared-twice,10.00,10.00,repeated on both sides",
+            "2025-11-22,same-total,10.00,10.00,duplicate in the file",
+            "2025-11-23,refunded-twice,-6.00,-6.00,duplicate in the ledger",
+            "2025-12-03,after-the-grace-days,10.00,,outside the period",
         ]
         self.assertEqual(books.reconcile(rows), expected)
+
+        stale = [",,,,the copy is out of date"]
+        for caught_up_at, warning in [("'2025-12-03 00:00+01'", []), ("'2025-12-02 23:59+01'", stale), ("NULL", stale)]:
+            books.sql(f"UPDATE publisher_state SET caught_up_at = {caught_up_at}")
+            self.assertEqual(books.reconcile(rows), expected + warning)
 
 
 class Views(unittest.TestCase):
