@@ -28,6 +28,16 @@ pub fn explain_refusal(refusal: &StepRefusal) -> String {
     format!("{reason} ({}{item} at {time})", refusal.cause)
 }
 
+/// Explains the refusal in a result with this status. With `attempt_already_refused`, the sentence says that the
+/// refusal is another request's, because its numbers don't describe the caller's step.
+pub fn explain_result(status: Status, refusal: &StepRefusal) -> String {
+    let explanation = explain_refusal(refusal);
+    match status {
+        Status::AttemptAlreadyRefused => format!("an earlier, different request was refused because {explanation}"),
+        _ => explanation,
+    }
+}
+
 fn breach_reason(account: AccountId, breach: &Breach, measure: Measure) -> String {
     let Breach { limit, before, after } = breach;
     let value = match measure {

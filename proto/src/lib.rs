@@ -47,7 +47,7 @@ mod uint128;
 use std::time::Duration;
 
 pub use codec::steps::ELEMENTS_MAX as STEP_ELEMENTS_MAX;
-pub use explanation::explain_refusal;
+pub use explanation::{explain_refusal, explain_result};
 pub use malformed::Malformed;
 pub use secret::Secret;
 

@@ -15,7 +15,7 @@ use jangbu_ledger::{
     Condition, Item, Name, RefundItem, Selection, Step, StepKind, StepRefusal, StepResult, StepStatus, Text,
     Transaction, TransactionLookup, TransactionState,
 };
-use jangbu_proto::{Malformed, explain_refusal};
+use jangbu_proto::{Malformed, explain_result};
 
 pub use self::{group::GroupError, steps::Steps};
 use crate::{Client, ClientError};
@@ -277,7 +277,7 @@ impl StepError {
 
 fn describe_refusal(status: StepStatus, refusal: Option<&StepRefusal>) -> String {
     match (refusal, status) {
-        (Some(refusal), _) => explain_refusal(refusal),
+        (Some(refusal), _) => explain_result(status, refusal),
         (None, StepStatus::ExistsWithDifferentBody) => {
             format!("the id belongs to an open hold, so nothing has been paid ({status}); capture or void the hold")
         }

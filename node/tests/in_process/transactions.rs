@@ -163,22 +163,36 @@ async fn a_problem_names_the_state_and_advises_only_an_attempt_that_can_succeed(
     assert_eq!([while_held, once_voided], [[true; 2]; 2]);
 }
 
+/// Returns a refusal without its `timestamp` and its `message`, which both contain the time.
+fn without_time(refusal: &Value) -> Value {
+    let mut fields = refusal.as_object().expect("it is a refusal").clone();
+    fields.remove("timestamp").expect("a refusal has a time");
+    fields.remove("message").expect("a refusal has a message");
+    Value::Object(fields)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_step_says_why_and_whether_it_is_booked() {
     let cluster = Cluster::with_accounts(1).await;
     let wrong =
         json!({"items": [{"name": "fare", "amount": "5", "code": 1, "to": "9", "sources": [{"account_id": "1"}]}]});
-    let refusal =
+    let refusal = cluster.http(1, "PUT", RIDE, Some(&wrong)).await.body["refusal"].clone();
+    let expected =
         json!({"cause": "account_not_found", "attempt": 1, "next_attempt": 2, "item": "fare", "account_id": "9"});
+    assert_eq!(without_time(&refusal), expected);
+
     let mut right = legs_of_one(2);
-    for (method, body, code, reason) in [
-        ("PUT", Some(&wrong), 422, "account_not_found"),
-        ("PUT", Some(&right), 409, "attempt_already_refused"),
-        ("GET", None, 404, "NOT_FOUND"),
+    for (method, body, code, reason, explanation) in [
+        ("PUT", Some(&wrong), 422, "account_not_found", "account 9 didn't exist"),
+        ("PUT", Some(&right), 409, "attempt_already_refused", "an earlier, different request was refused because"),
+        ("GET", None, 404, "NOT_FOUND", "account 9 didn't exist"),
     ] {
         let problem = cluster.http(1, method, RIDE, body).await.body;
         assert_eq!((&problem["status"], &problem["reason"]), (&json!(code), &json!(reason)));
-        assert_eq!((&problem["transaction_id"], &problem["refusal"]), (&json!("ride-17"), &refusal));
+        assert_eq!(problem["transaction_id"], "ride-17");
+        assert_eq!(without_time(&problem["refusal"]), expected);
+        assert_eq!(problem["refusal"]["timestamp"], refusal["timestamp"]);
+        assert!(problem["refusal"]["message"].as_str().unwrap().starts_with(explanation), "{problem}");
     }
     let steps = [step("ride-17", "pay", wrong.clone())];
     let by_grpc = cluster.step_results(1, &steps).await.unwrap();
@@ -196,7 +210,8 @@ async fn a_refused_step_says_why_and_whether_it_is_booked() {
     assert_eq!(cluster.send(1, bare_void).await.unwrap().body["state"], "voided");
     let late = listed("late", "hold", legs_of_one(1));
     let none = cluster.http(1, "POST", "/v1/transactions", Some(&json!({"steps": [late]}))).await;
-    assert_eq!((none.status, &none.body["results"][0]["refusal"]), (422, &json!({"cause": "transaction_voided"})));
+    assert_eq!(none.status, 422);
+    assert_eq!(without_time(&none.body["results"][0]["refusal"]), json!({"cause": "transaction_voided"}));
     let both = json!({"steps": [late, listed("other", "pay", legs_of_one(1))]});
     let some = cluster.http(1, "POST", "/v1/transactions", Some(&both)).await;
     assert_eq!((some.status, &some.body["refused_count"]), (200, &json!(1)));
@@ -273,8 +288,9 @@ async fn linked_steps_share_their_answer_through_a_follower_by_both_protocols() 
     assert_eq!(unfinished.body["field"], "steps[1].linked");
 
     let refused = post(json!([new_hold, void])).await;
-    let refusal = json!({"cause": "transaction_not_found", "attempt": 1, "next_attempt": 2, "step_index": 1});
-    assert_eq!(refused.status, 422);
+    let refusal = refused.body["results"][0]["refusal"].clone();
+    let expected = json!({"cause": "transaction_not_found", "attempt": 1, "next_attempt": 2, "step_index": 1});
+    assert_eq!((refused.status, without_time(&refusal)), (422, expected));
     assert_eq!(column(&refused.body["results"], "refusal"), json!([refusal, refusal]));
 
     let raise = [linked(step("new", "hold", legs_of_one(2))), step("old", "void", json!({}))];

@@ -6,7 +6,7 @@ use jangbu_ledger::{
 use serde::Serialize;
 
 use super::write::{TransferView, unless_empty};
-use crate::explain_refusal;
+use crate::{explain_refusal, explain_result};
 
 /// The JSON form of a step's result. It repeats the step's key.
 #[derive(Debug, Serialize)]
@@ -36,6 +36,10 @@ impl StepResultView {
             amount: amount.to_string(),
             refunded: None,
         };
+        let refusal_view = |refusal| StepRefusalView {
+            message: explain_result(result.status, refusal),
+            ..StepRefusalView::from(refusal)
+        };
         StepResultView {
             ledger: step.ledger,
             transaction_id: step.transaction_id.to_string(),
@@ -46,7 +50,7 @@ impl StepResultView {
             state: result.state.map(TransactionState::name),
             items: result.items.iter().map(item_view).collect(),
             legs: step.include_legs.then(|| result.legs.iter().map(TransferView::from).collect()),
-            refusal: result.refusal.as_ref().map(StepRefusalView::from),
+            refusal: result.refusal.as_ref().map(refusal_view),
         }
     }
 }

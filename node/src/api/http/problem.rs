@@ -12,7 +12,7 @@ use http::{
 };
 use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, Name, Step, StepResult, StepStatus, TransactionState};
 use jangbu_proto::{
-    Malformed, explain_refusal,
+    Malformed, explain_result,
     reason::{self, IDS_MAX},
 };
 use jangbu_transport::BodyError;
@@ -128,7 +128,7 @@ fn step_explanation(result: &StepResult) -> String {
         }
         return format!("the step was refused: {}", result.status);
     };
-    let mut detail = explain_refusal(refusal);
+    let mut detail = explain_result(result.status, refusal);
     match refusal.next_attempt() {
         Some(next) if !refusal.cause.is_final_state() => {
             detail += &format!("; the refusal is stored for attempt {}", refusal.attempt);
