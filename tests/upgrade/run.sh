@@ -8,7 +8,7 @@ set -euo pipefail
 . "$(dirname "$(realpath "$0")")/../prepare.sh"
 
 # The commit of the newest release. Until a release exists, it is a commit from shortly before 0.1.0.
-BASELINE=d8e7a2d48b0b36f481dd2e2892b56eb286390cae
+BASELINE=e150bee6f2fb0cbbff9f424a92ec2cc0994eb1de
 baseline_tree=$CARGO_TARGET_DIR/upgrade-baseline/$BASELINE
 
 # Builds the baseline's binaries in $baseline_tree/target/release.

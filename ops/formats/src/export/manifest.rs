@@ -24,7 +24,7 @@ use crate::{
 
 pub const FILE_NAME: &str = "manifest.json";
 
-pub const FORMAT_VERSION: u32 = 6;
+pub const FORMAT_VERSION: u32 = 7;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Manifest {
