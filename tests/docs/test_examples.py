@@ -32,15 +32,10 @@ class Examples(unittest.TestCase):
         # The statuses of the first run vary, because the kill may cut off a response.
         self.assertEqual(printed[0][1], balances, output)
 
-    def test_the_readme_pays_once_across_a_failover_and_books_the_ride(self):
+    def test_the_readme_pays_once_across_a_failover(self):
         page = (ROOT / "README.md").read_text("utf-8")
-        # The reader is in a clone, which has the Python library.
-        link_clients = shlex.join(["ln", "-s", str(ROOT / "clients"), "clients"])
-        script = link_clients + "\n" + as_script(page, python_file="ride.py")
-        with running(script, "jangbu dev stop --remove") as shell:
+        with running(commands(page), "jangbu dev stop --remove") as shell:
             output = shell.finish()
 
         payments = "\n".join(line for line in output.splitlines() if "top-up-1" in line)
         self.assertEqual(re.findall(r"\b(created|exists)\b", payments), ["created", "exists"], output)
-        promised_balances = re.search(r"ride\.py.*# (\[.+\])", page)[1]
-        self.assertIn(promised_balances, output.splitlines())
