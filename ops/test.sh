@@ -383,10 +383,10 @@ lint_shell() {
     git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources --shell bash
 }
 
-# Checks the English of what users read: the documents, and the programs' messages and help.
+# Checks the English of all documents, and the programs' messages and help.
 lint_prose() {
     use_tools vale
-    local documents=('*.md' ':!docs/internals') sources=({lib,node,ops,proto,raft-store,services,clients/rust}'/*.rs')
+    local documents=('*.md') sources=({lib,node,ops,proto,raft-store,services,clients/rust}'/*.rs')
     local tests=(':!*/tests/*' ':!*/tests.rs' ':!*/testing/*' ':!*/testing.rs')
     git ls-files -z "${documents[@]}" "${sources[@]}" ops/console/src/web/en.js "${tests[@]}" |
         xargs -0 vale --config .config/vale.ini --output line
