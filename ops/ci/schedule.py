@@ -1,5 +1,9 @@
 """Selects the test suites that fit into a time limit, and runs them. Implements `ops/test.sh ci` and `ops/test.sh due`.
 
+Optional suites that changed or didn't pass come first, then those that passed least recently. The run fails if a suite
+fails, or is unfinished twice in a row. Because an optional suite doesn't run on every commit, any commit since it last
+passed may have caused its failure.
+
 The selection uses the table of ops/test.sh, and a history file in the build directory. The history has a line
 `UNIX_TIME SUITE OUTCOME COMMIT` for each run in a clean checkout. ops/test.sh appends the outcomes `passed` and
 `failed`, and this script appends `unfinished`. The file may be deleted at any time.
