@@ -386,9 +386,9 @@ lint_shell() {
 # Checks the English of all documents, and the programs' messages and help.
 lint_prose() {
     use_tools vale
-    local documents=('*.md') sources=({lib,node,ops,proto,raft-store,services,clients/rust}'/*.rs')
+    local sources=({lib,node,ops,proto,raft-store,services,clients/rust}'/*.rs')
     local tests=(':!*/tests/*' ':!*/tests.rs' ':!*/testing/*' ':!*/testing.rs')
-    git ls-files -z "${documents[@]}" "${sources[@]}" ops/console/src/web/en.js "${tests[@]}" |
+    git ls-files -z '*.md' "${sources[@]}" ops/console/src/web/en.js "${tests[@]}" |
         xargs -0 vale --config .config/vale.ini --output line
 }
 
