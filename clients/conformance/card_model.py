@@ -123,10 +123,10 @@ class Model:
     def __init__(self):
         self.debits, self.credits, self.pending = Counter(), Counter(), Counter()
         self.frozen, self.settled = set(), set()
-        #: By card and purchase id: the accounts that the purchase debits, what it holds, and what has cleared.
-        self.payers, self.held, self.cleared = {}, Counter(), Counter()
-        #: By card and purchase id: the approved requests whose hold hasn't expired, and those whose hold has.
-        self.live, self.expired = defaultdict(list), defaultdict(list)
+        #: By card and purchase id: the accounts that the purchase debits, what it holds, and its booked messages.
+        self.payers, self.held, self.booked = {}, Counter(), defaultdict(list)
+        #: The ids of the messages that were booked before their purchase's hold expired.
+        self.expired = set()
         #: The total of each request's reversals, by the request's id.
         self.reversed = Counter()
 
@@ -134,14 +134,26 @@ class Model:
         first = [card.funding, card.name, f"{card.name} daily {message.day}", f"team monthly {message.day[:7]}"]
         return self.payers.get((card.name, message.purchase), first)
 
-    def unreversed(self, requests):
-        return sum(request.amount - min(request.amount, self.reversed[request.id]) for request in requests)
+    def unreversed(self, request):
+        return max(0, request.amount - self.reversed[request.id])
 
     def growth(self, purchase, *new_requests):
-        """Returns by how much a purchase's hold must grow. Clearings use up the expired requests first."""
-        cleared = max(0, self.cleared[purchase] - self.unreversed(self.expired[purchase]))
-        due = 0 if purchase in self.settled else self.unreversed([*self.live[purchase], *new_requests])
-        return max(0, due - cleared) - self.held[purchase]
+        """Returns by how much a purchase's hold must grow. Clearings use up the oldest requests first."""
+        live, expired, overcleared, is_authorized = 0, 0, 0, False
+        for message in [*self.booked[purchase], *new_requests]:
+            if message.kind == "clearing":
+                overcleared += max(0, message.amount - expired - live)
+                live = max(0, live - max(0, message.amount - expired))
+                expired = max(0, expired - message.amount)
+            elif message.is_request:
+                amount = self.unreversed(message)
+                if message.kind == "authorization" and not is_authorized:
+                    amount, is_authorized = max(0, amount - overcleared), True
+                if message.id in self.expired:
+                    expired += amount
+                else:
+                    live += amount
+        return (0 if purchase in self.settled else live) - self.held[purchase]
 
     def allows(self, card, message):
         purchase = (card.name, message.purchase)
@@ -167,19 +179,19 @@ class Model:
             payers = self.payers[purchase] = self.payers_of(card, message)
             self.debits.update(dict.fromkeys(payers, amount))
             self.credits.update(dict.fromkeys([*payers[1:], "network"], amount))
-            self.cleared[purchase] += amount
             if message.final:
                 self.settled.add(purchase)
         else:
             self.payers[purchase] = self.payers_of(card, message)
-            self.live[purchase].append(message)
+        self.booked[purchase].append(message)
         growth = self.growth(purchase)
+        assert message.kind != "increment" or growth == self.unreversed(message), f"{message} isn't held in full"
         self.held[purchase] += growth
         self.pending.update(dict.fromkeys(self.payers.get(purchase, []), growth))
 
     def expire(self, purchase):
         self.held[purchase] = 0
-        self.expired[purchase] += self.live.pop(purchase, [])
+        self.expired.update(message.id for message in self.booked[purchase])
 
 
 def connect():
@@ -229,6 +241,8 @@ def check_mistakes(issuer):
         replace(approved, kind="reversal")
     with raises(ValueError, "hold_seconds"):
         replace(card, hold_seconds=0)
+    with raises(ValueError, "limits"):
+        replace(card, limits=(Limit("cap", "%Y-%m", 1), Limit("cap", "%Y-%W", 1)))
     with raises(ValueError, "kind"):
         issuer.decline(card, replace(approved, kind="clearing"), OWN_REASON)
 
@@ -271,6 +285,15 @@ def check_expired_request(issuer):
     ]:
         issuer.handle(card, message)
         assert held(issuer, card.name) == expected, f"{message} leaves {held(issuer, card.name)} on hold"
+
+
+def check_cleared_request(issuer):
+    """Neither a clearing above its hold nor the reversal of a cleared amount pays for a later increment."""
+    card = Card("spent", "spent funding", 100_00)
+    issuer.handle(card, Message("d1", "authorization", "d", 10_00, DAYS[0]))
+    issuer.handle(card, Message("d2", "clearing", "d", 100_00, DAYS[0], final=False))
+    issuer.handle(card, Message("d3", "reversal", "d", 10_00, DAYS[0], reverses="d1"))
+    assert issuer.handle(card, Message("d4", "increment", "d", 10_00, DAYS[0])) != APPROVED
 
 
 def send(rng, admin, deliveries):
@@ -345,7 +368,7 @@ def replay(events, messages, network):
 def main(seed):
     rng = random.Random(seed)
     admin = Issuer(connect(), ledger=1000 + seed % 10**9, secret=rng.randbytes(32))
-    for check in (check_mistakes, check_frozen_funding, check_expired_request):
+    for check in (check_mistakes, check_frozen_funding, check_expired_request, check_cleared_request):
         check(Issuer(admin.client, admin.ledger + 10**9, admin.secret))
 
     messages = generate(rng)

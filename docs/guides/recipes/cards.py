@@ -54,6 +54,7 @@ class Card:
 
     def __post_init__(self):
         require(self.hold_seconds > 0, "hold_seconds must be at least 1")
+        require(len({limit.name for limit in self.limits}) == len(self.limits), "limits must have different names")
 
 
 @dataclass(frozen=True)
@@ -127,7 +128,7 @@ class Issuer:
                 self._book(self._group(card, purchase, message), retry=not message.is_request)
                 return APPROVED
             except (AlreadyBooked, StepRefused) as error:
-                if isinstance(error, AlreadyBooked) or error.results[0].booked:
+                if isinstance(error, AlreadyBooked) or error.results[0].booked:  # The message's id is taken.
                     return self._earlier_answer(card, message)
                 if error.cause in ("transaction_expired", "step_already_booked"):
                     continue  # The purchase has changed since it was read.
@@ -257,10 +258,19 @@ def amount_to_hold(messages, since):
     for each in messages:
         if each.reverses in left:
             left[each.reverses] = max(0, left[each.reverses] - each.amount)
-    cleared = sum(each.amount for each in messages if each.kind == "clearing")
+
+    # A clearing uses up the requests before it, oldest first, and then an authorization that it has overtaken.
+    # It never uses a later increment, which would then be approved without being checked.
     ids = [each.id for each in messages]
-    unexpired = sum(left.get(id, 0) for id in ids[ids.index(since) :])
-    return max(0, min(unexpired, sum(left.values()) - cleared))
+    authorization = next((each.id for each in messages if each.kind == "authorization"), None)
+    for index, each in enumerate(messages):
+        unmatched = each.amount if each.kind == "clearing" else 0
+        for id in [*ids[:index], authorization]:
+            if id in left:
+                used = min(left[id], unmatched)
+                left[id] -= used
+                unmatched -= used
+    return sum(left.get(id, 0) for id in ids[ids.index(since) :])
 
 
 def is_settled(messages):

@@ -236,7 +236,7 @@ class Reconciliation(unittest.TestCase):
         self.assertEqual(books.reconcile(rows), expected)
 
         stale = [",,,,the copy is out of date"]
-        for caught_up_at, warning in [("'2025-12-03 00:00+01'", []), ("'2025-12-02 23:59+01'", stale), ("NULL", stale)]:
+        for caught_up_at, warning in [("now()", []), ("now() - interval '1 hour'", stale), ("NULL", stale)]:
             books.sql(f"UPDATE publisher_state SET caught_up_at = {caught_up_at}")
             self.assertEqual(books.reconcile(rows), expected + warning)
 
