@@ -1,9 +1,9 @@
 //! The account record: its fields, flags, balances and 128-byte encoding.
 //!
 //! Invariants
-//! * `decode` and `encode` are inverses over all 128-byte strings: no byte is lost or made up. Limit and text are
-//!   stored beside them.
-//! * `Balances` are only changed by amounts that were checked to fit.
+//! * `decode` and `encode` are inverses for all 128-byte strings. The overdraft limit and the text (reference and memo)
+//!   are stored separately.
+//! * `Balances` change only by amounts that were checked for overflow.
 //!
 //! Not here: when a balance changes (`rules.rs`).
 

@@ -1,6 +1,6 @@
 //! Amounts of money, with checked arithmetic only.
 //!
-//! An amount has no `+` and no `-`: the caller must handle a sum that doesn't fit and a difference below zero.
+//! An amount has no `+` or `-` operator, so the caller must handle overflow and underflow explicitly.
 //!
 //! Invariants
 //! * Amounts never wrap, and only [`Amount::fraction`] rounds.

@@ -1,11 +1,11 @@
-//! Authors: the authenticated names that have created accounts and transfers, and the table that numbers them.
+//! Interns the names of *authors*: the authenticated callers that have created accounts and transfers.
 //!
 //! Each request in the log carries its author's name. An account or a change event stores only the name's number.
 //!
 //! Invariants
-//! * Numbers are dense and start at 1. A name keeps its number for ever.
-//! * A name is added only with its first account or transfer (`Books::end_request`).
-//! * No rule reads an author, so a retry gets the same result whichever credential sends it.
+//! * Numbers are consecutive and start at 1. A name's number never changes.
+//! * A name is added only when its author first creates an account or a transfer (`Books::end_request`).
+//! * No rule reads the author, so a retry gets the same result whichever credential sends it.
 //!
 //! Not here: authentication, and the limit on the number of names (`node`).
 

@@ -1,10 +1,10 @@
-//! Keeps the ledger's state in memory: all accounts, the change events since the last seal, and what was loaded for the
-//! current request.
+//! `Books`, the ledger's in-memory state: all accounts, the recent change events, and the older records that were
+//! loaded from disk for the current request.
 //!
-//! New change events gather in a write buffer (`recent.rs`). To seal the buffer is to make it read-only, so that the
-//! store can flush it to disk while a new buffer fills.
+//! New change events (records of balance changes) collect in a write buffer, like an LSM tree's memtable (`recent.rs`).
+//! *Sealing* makes the buffer read-only, so that it can be flushed to disk while a new buffer fills.
 //!
-//! The store calls `Books` for one request after the other, in log order:
+//! `Books` does no I/O. The storage layer (the *store*) calls it for one request at a time, in log order:
 //!
 //! ```text
 //! unresolved_ids / unresolved_timestamps / due   returns what memory doesn't hold
@@ -16,14 +16,15 @@
 //! ```
 //!
 //! Invariants
-//! * A result never depends on what happens to be in memory: what is not recent, not sealed and not loaded does not
-//!   exist. For that, the store loads everything that was returned as unresolved, seals and forgets nothing between
-//!   that call and the decision, and unloads before the next request.
-//! * A failed chain leaves no trace (`Savepoint`), except one burnt id.
+//! * A result never depends on what happens to be in memory. `Books` treats a record that is neither buffered nor
+//!   loaded as nonexistent. So the store must load every record that was reported as unresolved, must not seal or
+//!   forget a buffer between that report and the request's execution, and must unload before the next request.
+//! * A failed chain of linked events is rolled back completely (`Savepoint`), except that one id may be *burnt*:
+//!   recorded as failed, so that it can't be used again.
 //! * `head`, `next_expiry` and `usage` are exact after each request.
 //!
-//! Not here: whether an event is accepted (`rules.rs`, with `create_accounts`, `create_transfers` and `expire`);
-//! anything that blocks.
+//! Not here: the rules that accept or refuse an event, including `create_accounts`, `create_transfers` and `expire`
+//! (`rules.rs`).
 
 mod transactions;
 

@@ -1,6 +1,6 @@
 //! Reads and writes the little-endian integers of fixed-length records.
 //!
-//! Both go through the record from front to back, so a record's layout is the order of the calls.
+//! The reader and the writer are both sequential, so the order of the calls defines a record's layout.
 
 /// Reads integers from the front of a record.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);

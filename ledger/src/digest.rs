@@ -1,15 +1,16 @@
-//! A running digest of the ledger's state: equal on all replicas that applied the same entries, and cheap enough to be
-//! always on.
+//! An incremental checksum (*digest*) of the ledger's state, which is used to detect diverged replicas.
 //!
-//! It is two sums modulo 2^128: one of the hashes of all accounts as they are now, one of the hashes of the whole
-//! history (change events with their numbers, burnt ids, refusals of steps, authors). When an account changes, its old
-//! hash is subtracted and its new one added. The sums can be recomputed from disk, in any order, to check them.
+//! The digest is two sums of hashes, modulo 2^128. The first covers the current value of every account: when an account
+//! changes, its old hash is subtracted and its new hash is added. The second covers the history: change events with
+//! their numbers, the ids of failed transfers that can't be reused, refusals of transaction steps, and the names of
+//! callers. Both sums can be recomputed from disk, in any order.
 //!
 //! Invariants
-//! * The running digest equals the recomputed one (`tests/invariants/`).
+//! * Replicas that have applied the same entries have the same digest.
+//! * The incremental digest equals the recomputed digest (`tests/invariants/`).
 //!
-//! Not here: protection against forgery. The hash is fast, not cryptographic: it finds faults, not fraud. It chooses no
-//! bucket, and all replicas hash the same bytes, so no input makes it slow or raises a false alarm.
+//! Not here: protection against forgery. The hash is fast rather than cryptographic. It indexes no table, and all
+//! replicas hash the same bytes, so crafted input can cause neither a slowdown nor a false mismatch.
 
 use alloc::vec::Vec;
 

@@ -1,13 +1,13 @@
-//! The keyed hash (SipHash-1-3) of every table and filter that is indexed by a value that a client chose.
+//! The keyed hash (SipHash-1-3) for all hash tables and Bloom filters whose keys are chosen by clients.
 //!
-//! With a public hash function a client can compute ids that share a bucket, and then each lookup compares all of them,
-//! on every replica. Without the key it can't.
+//! The secret key prevents hash flooding. With a public hash function, a client could compute ids that share a bucket,
+//! and so slow down lookups on every replica.
 //!
 //! Invariants
-//! * No result, change event or digest depends on the key: replicas may have different ones.
+//! * No result, change event or digest depends on the key, so replicas may have different keys.
 //! * The key is never printed.
 //!
-//! Not here: drawing the key, and keeping it with the files that depend on it (the store).
+//! Not here: generating the key, and storing it with the files that depend on it (`raft-store`).
 
 use core::{fmt, hash::BuildHasher};
 

@@ -1,4 +1,5 @@
-//! The ledger's position in the log between two requests.
+//! `Head`: the ledger's counters, latest timestamps and state digest (checksum) after a request. A restart resumes from
+//! these values.
 
 use crate::{Digest, EventNumber};
 

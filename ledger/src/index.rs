@@ -1,11 +1,11 @@
 //! A hash table from 128-bit ids to the position of their record in a list.
 //!
-//! An entry takes eight bytes: the position, and 32 bits of the id's hash. The id itself is only in the record, which
-//! is read when those 32 bits agree. Deduplication nearly always looks for an id that doesn't exist, and then almost
-//! never reads a record. The table also grows without reading any record.
+//! An entry takes eight bytes: the position, and 32 bits of the id's hash. The id itself is stored only in the record,
+//! which is read when those 32 bits match. Most lookups are duplicate checks for new ids, and these almost never read a
+//! record. Resizing the table reads no record either.
 //!
 //! Invariants
-//! * It is never iterated: no result depends on the order of a hash table.
+//! * The table is never iterated, so no result depends on its order.
 //!
 //! Not here: the keyed hash, which keeps clients from choosing buckets (`hash.rs`).
 

@@ -1,6 +1,6 @@
 //! Checks two invariants over all accounts: debits equal credits, and no account exceeds its limit.
 //!
-//! It recounts every balance, so it does not rely on the code that maintains them.
+//! The check recomputes its totals from the accounts, so it doesn't rely on the code that maintains the balances.
 
 use alloc::collections::BTreeMap;
 use core::fmt;

@@ -1,13 +1,14 @@
-//! Change events: the record of every balance change, their numbers, and the states of pending transfers.
+//! The types of the *journal*, which is the sequence of all balance changes: change events, their sequence numbers, and
+//! the states of pending transfers.
 //!
 //! The journal is the only part of the ledger that grows with history. Balances, open pending transfers and used ids
-//! follow from it.
+//! can be derived from it.
 //!
 //! Invariants
-//! * Event numbers are dense and start at 0; timestamps of events strictly increase with them.
+//! * Event numbers are consecutive and start at 0. Timestamps strictly increase with the event number.
 //! * A pending transfer has at most one event that resolves it: posted, voided or expired.
 //!
-//! Not here: where change events are stored (`recent.rs`, then the store).
+//! Not here: where change events are stored (`recent.rs` in memory, `raft-store` on disk).
 
 use crate::{AuthorNumber, Side, Transfer};
 

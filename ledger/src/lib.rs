@@ -1,7 +1,9 @@
-//! The ledger's rules: decides which accounts and transfers are created, and keeps the balances.
+//! The double-entry accounting rules, as a deterministic state machine: creates accounts and transfers, and maintains
+//! the balances.
 //!
-//! All state is in memory, and the same input always gives the same result. The store loads what a request names, calls
-//! [`Books`] for the decision, and persists what changed:
+//! This crate does no I/O. The storage layer (the *store*) loads the records that a request refers to, calls [`Books`]
+//! to execute the request, and persists the changes. An *event* is one account or transfer in a request. A *change
+//! event* is the record of a balance change.
 //!
 //! ```text
 //! requests, in log order  ->  Books  ->  results, one per event
@@ -15,18 +17,19 @@
 //! * No account exceeds its limit, pending amounts and its overdraft included (`invariants.rs`).
 //! * The debits of a frozen account, pending plus posted, never grow.
 //! * The refunds of a transfer never exceed its amount.
-//! * A transfer id has at most one effect, ever. The same id with the same body always gets the same result, once it
-//!   has had an effect or was burnt.
-//! * A refused event leaves no trace, except a burnt id. A refused step of a transaction leaves only its refusal.
-//! * A step of a transaction is booked whole or not at all, and at most once (`rules/step.rs`).
-//! * A pending transfer is posted, voided or expired: exactly one of them, and expiry depends on log time alone.
-//! * Amounts never wrap: no input makes a sum overflow, and none makes this crate panic. Only the shares of a
-//!   transaction are rounded, and their remainder stays with one of its accounts.
-//! * The same requests at the same times give the same results, balances, change events and digest, on every machine
-//!   and whatever part of the history is in memory, and whatever the key of the hash tables (`hash.rs`).
+//! * A transfer id takes effect at most once. Some refusals *burn* the id, so that it can't be used again. Once an id
+//!   has taken effect or is burnt, a retry with the same fields always gets the same result.
+//! * A refused event changes nothing, except that it may burn its id. A refused step of a transaction
+//!   (`transaction.rs`) stores only its refusal.
+//! * A step of a transaction is booked atomically, and at most once (`rules/step.rs`).
+//! * A pending transfer ends in exactly one way: it is posted, is voided or expires. Expiry depends only on the
+//!   timestamps in the log.
+//! * No input makes a sum overflow or makes this crate panic. Only the proportional shares of a transaction are
+//!   rounded, and the remainder stays with one of the transaction's accounts.
+//! * The same requests with the same timestamps give the same results, balances, change events and digest. These don't
+//!   depend on the machine, on which records are in memory, or on the key of the hash tables (`hash.rs`).
 //!
-//! Not here: clocks, disks, networks, threads, randomness. The compiler keeps most of them out (`no_std`); time is an
-//! argument.
+//! Not here: clocks, disks, networks, threads and randomness. `no_std` excludes most of them, and time is an argument.
 #![no_std]
 #![forbid(unsafe_code)]
 

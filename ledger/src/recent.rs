@@ -1,18 +1,19 @@
-//! The write buffers: `Recent` takes new change events, and `Sealed` holds those that are being flushed to disk.
+//! The write buffers (memtables) for change events: `Recent` receives new events, and `Sealed` holds the events that
+//! are being flushed to disk.
 //!
 //! ```text
 //! Recent  ---seal--->  Arc<Sealed>  --flush-->  the store
 //! (grows)              (read only)              (immutable runs)
 //! ```
 //!
-//! Both hold the events by number, a hash table from transfer ids to events, and for each event links to the previous
-//! event of both accounts. So an account's history can be walked backwards without an index per account.
+//! Each buffer holds its events in order, and a hash table from transfer ids to events. Each event also links to the
+//! previous event of each of its two accounts, so an account's history can be read backwards without a separate index.
 //!
 //! Invariants
-//! * Nothing here is ever iterated in the order of a hash table.
-//! * Undoing the last events (`truncate`) leaves no trace of them, neither in the table nor in the lists.
+//! * No hash table is ever iterated, because its order isn't deterministic.
+//! * Rolling back the last events (`truncate`) removes them completely, from the hash table and from the lists.
 //!
-//! Not here: whether an event is accepted (`rules.rs`); the format on disk (the store).
+//! Not here: whether an event is accepted (`rules.rs`), and the format on disk (`raft-store`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -1,11 +1,13 @@
-//! Frees the small allocations of a discarded write buffer gradually.
+//! Frees the memory of a discarded (*retired*) write buffer incrementally, to avoid a latency spike.
 //!
-//! Each leg has a text on the heap, and each step has a key. Freeing all of them when a buffer is sealed would stall
-//! every replica at the same entry. Instead, each of the following requests frees a share in proportion to its size.
+//! A buffer owns many small heap allocations: a text for each transfer of a transaction, and a key for each step.
+//! Freeing them all together would stall every replica at the same log entry. Instead, each subsequent request frees a
+//! number of them that is proportional to the request's size.
 //!
 //! Invariants
-//! * Nothing here is read again, so no result depends on it.
-//! * At most one buffer is retired at a time. The next seal frees whatever is left of it.
+//! * A retired buffer is never read again, so no result depends on it.
+//! * At most one buffer is retired at a time. Whatever remains of it is freed when the next buffer is sealed for a
+//!   flush.
 
 use alloc::collections::{btree_map, btree_set};
 use alloc::vec::{self, Vec};

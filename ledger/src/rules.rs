@@ -1,6 +1,7 @@
-//! Decides whether accounts and transfers are created, and what expires: one file per rule.
+//! The business rules for creating accounts and transfers and for expiring pending transfers, with one rule per file.
 //!
-//! A rule reads the books, decides, and then records the decision. It changes nothing before it has decided.
+//! A rule reads the ledger's state (`Books`), runs its checks, and only then changes the state. An *event* is one
+//! account or transfer in a request, and a *chain* is a series of linked events that succeed or fail together.
 //!
 //! ```text
 //! request           runs a request: each event, and each chain as one
@@ -18,12 +19,12 @@
 //! ```
 //!
 //! Invariants
-//! * The result is the first status in the list of `status.rs` that applies: the checks in these files are in that
+//! * If several statuses apply, the result is the first one in `status.rs`. The checks in these files run in that
 //!   order.
-//! * The ledger of an existing record is compared before its other fields: an event of another ledger learns only that
-//!   the id is used.
+//! * When an id already exists, the record's ledger is compared before its other fields. So an event for another ledger
+//!   reveals only that the id is in use.
 //!
-//! Not here: balances, ids and how a chain is undone (`books.rs`).
+//! Not here: storing balances and ids, and rolling back a chain (`books.rs`).
 
 use alloc::vec::Vec;
 

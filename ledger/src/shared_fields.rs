@@ -1,4 +1,6 @@
-//! Maps the seven fields of a transfer that share three places in its 128-byte record.
+//! Converts between the seven API fields of a transfer and the three fields that store them in its 128-byte record.
+//!
+//! A record field normally holds the API field of the same name. With certain flags, it holds another field instead:
 //!
 //! | place in the record | holds | in a transfer with the flag |
 //! |---|---|---|
@@ -10,7 +12,7 @@
 //! Protobuf, JSON and tables name all seven fields, and convert through [`SharedFields`].
 //!
 //! Invariants
-//! * No value is dropped: a field that has no place in a transfer is refused by name.
+//! * No value is silently dropped. If a field can't be stored with the transfer's flags, the error names that field.
 //! * Every record converts to its fields and back, even a refused transfer whose flags contradict each other.
 //!
 //! Not here: which values are valid (`rules.rs`).

@@ -1,13 +1,14 @@
 //! The status codes of results, listed in order of precedence.
 //!
-//! If several apply, the first in the list is returned. Numbers and names are TigerBeetle's, so that its users know
-//! ours; those from 1,000 on are our own. The number is the wire value.
+//! If several statuses apply, the first in the list is returned. The number is the wire value. Numbers below 1,000 and
+//! their names match TigerBeetle's, and the others are specific to Jangbu.
 //!
 //! Invariants
-//! * A number never changes its meaning and is never reused (18 of the transfers' is retired).
-//! * Only `created` and `exists` mean that the event's record exists as it was sent; a new status is always a refusal.
-//! * A status of the rules depends on the ledger's state and the request alone, never on the machine. No rule returns
-//!   `quota_exceeded` or `low_disk_space`: a node sets them for events that it didn't admit, and they are in no log.
+//! * A number never changes its meaning and is never reused. Transfer status 18 is retired.
+//! * Only `created` and `exists` mean that the record exists as it was sent. Any status added later is a refusal.
+//! * A status that a rule returns depends only on the ledger's state and the request, never on the machine. No rule
+//!   returns `quota_exceeded` or `low_disk_space`. A node sets these two when it doesn't admit an account or transfer,
+//!   and they never appear in the log.
 //!
 //! Not here: where each of them arises (`rules.rs`).
 

@@ -1,4 +1,4 @@
-//! The part of a write buffer that holds what was decided under the keys of steps: their legs' place, or a refusal.
+//! A write buffer's index of transaction steps: maps a step's key to the position of its transfers, or to its refusal.
 
 use alloc::vec::Vec;
 

@@ -1,12 +1,12 @@
-//! The text of an account or a transfer: a reference to find it by, and a memo for people.
+//! The text fields of an account or a transfer: a searchable reference and a human-readable memo.
 //!
-//! The text of a transaction's leg has a third part, which says where the leg belongs ([`Leg`]). So every cache, digest
-//! and reply that holds a transfer holds that part too.
+//! If a transfer belongs to a transaction, its text has a third part, which identifies the transaction and the step
+//! ([`Leg`]). So every cache, digest and reply that includes a transfer's text includes that part too.
 //!
 //! Invariants
-//! * A `Text` is within its bounds and has no control character: it can't be made otherwise.
-//! * Which characters are refused is listed here, not taken from a Unicode table: replicas of different builds agree.
-//! * `Debug` prints lengths only, so that no log line or panic message holds text.
+//! * A `Text` is validated on construction: it is within its length limits and has no control character.
+//! * The forbidden characters are listed here rather than taken from a Unicode table, so that all builds agree on them.
+//! * `Debug` prints only lengths, so that text never appears in a log line or a panic message.
 //!
 //! Not here: escaping for HTML or CSV (where those are written), the index by reference (`recent.rs`, then the store).
 

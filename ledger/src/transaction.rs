@@ -1,7 +1,7 @@
-//! The vocabulary of transactions: what an application sends, what the ledger keeps of it, and what it answers.
+//! The types for transactions: the requests that an application sends, the stored records, and the results.
 //!
-//! A *transaction* is everything that an application books under one id of its own, such as an order's number. It has
-//! *steps*, each of which is one request:
+//! A *transaction* is everything that an application books under one id of its choice, such as an order number. It
+//! consists of *steps*, each of which is one request:
 //!
 //! ```text
 //! pay ─────────────────► posted ◄─┐
@@ -13,13 +13,13 @@
 //! A step has *items*, such as a fare and a tip. In an item, the *sources* pay one account, `to`, which then pays the
 //! *splits*. The rules expand a step into *legs*: ordinary transfers in one linked chain.
 //!
-//! Steps of different transactions can be *linked* into a *group*, which is booked whole or not at all. A step can
-//! also have *conditions* on the balances of accounts, and is refused if one of them fails.
+//! Steps of different transactions can be *linked* into a *group*, which is booked atomically. A step can also have
+//! *conditions* on the balances of accounts, and is refused if a condition fails.
 //!
-//! A transaction has no record of its own. Each leg's text says which step and item the leg belongs to, and an index
-//! leads from a step's key to its legs, or to its latest refusal.
+//! A transaction has no record of its own. Each leg records the step and item that it belongs to, and an index maps a
+//! step's key to its legs, or to its latest refusal.
 //!
-//! Not here: how a step is decided (`rules/step.rs`).
+//! Not here: how a step is executed (`rules/step.rs`).
 
 mod condition;
 mod encoding;

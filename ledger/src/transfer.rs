@@ -1,11 +1,11 @@
 //! The transfer record: its fields, flags and 128-byte encoding.
 //!
 //! Invariants
-//! * `decode` and `encode` are inverses over all 128-byte strings. Text is stored beside them.
-//! * A recorded transfer never changes. The state of a pending one is stored beside it (`PendingState`).
+//! * `decode` and `encode` are inverses for all 128-byte strings. The text (reference and memo) is stored separately.
+//! * A recorded transfer never changes. The state of a pending transfer is stored separately (`PendingState`).
 //!
-//! Not here: which combinations of flags are valid (`rules.rs`), and the
-//! fields `original_id`, `limit`, `closed_until` and `effective_at` (`shared_fields.rs`).
+//! Not here: which combinations of flags are valid (`rules.rs`), and the fields `original_id`, `limit`, `closed_until`
+//! and `effective_at` (`shared_fields.rs`).
 
 use core::fmt;
 

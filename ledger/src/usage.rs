@@ -1,10 +1,11 @@
-//! Counts what stays in memory, in all and by ledger: accounts, and open pending transfers with a timeout.
+//! Counts the records that stay in memory and are therefore subject to quotas: accounts, and open pending transfers
+//! with a timeout. There is a total, and a count for each ledger.
 //!
 //! Invariants
-//! * No result and no digest depends on it.
-//! * It lists exactly the ledgers that have an account, so a refused event leaves no entry.
+//! * No result and no state digest depends on these counts.
+//! * Only ledgers that have an account are listed, and all of them are, so a refused request adds no entry.
 //!
-//! Not here: the quotas (`control`), and what is refused beyond them (`node/src/group/quotas.rs`).
+//! Not here: the quotas (`raft-store/control`), and their enforcement (`node/src/group/quotas.rs`).
 
 use alloc::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Tests what the store is asked to load: only what memory doesn't hold, as each lookup may read the disk.
+//! Tests that the ledger asks the storage layer only for records that aren't in memory, because each lookup may read
+//! the disk.
 
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, Books, EventNumber, HashKey, IdState, PendingState, Transfer,

@@ -1,8 +1,8 @@
 //! Runs the golden scripts in `scripts/`: each shows one behaviour of the ledger.
 //!
-//! A script is a list of commands, and the expected output below `---`. Each event is a request of its own, unless it
-//! is `linked` to the next one or stands between `request` and `send`. Log time starts at one second; each event takes
-//! a nanosecond. `Script::run` describes the commands.
+//! A script is a list of commands, followed by `---` and the expected output. Each account or transfer is sent as a
+//! separate request, unless it is `linked` to the next one or appears between `request` and `send`. The clock starts at
+//! one second, and advances by a nanosecond for each account or transfer. `Script::run` describes the commands.
 //!
 //! `UPDATE_GOLDENFILES=1 cargo test --test scripts` writes the output into the scripts. Check it against the rules
 //! before you commit it.

@@ -1,12 +1,13 @@
-//! The part of the books that transactions need: the records of steps, and each ledger's closed period.
+//! The in-memory state that transactions need: the stored results of their steps, and each ledger's closed accounting
+//! period. `transaction.rs` defines the terms.
 //!
-//! Before a step is decided, the store loads what the disk has under these keys:
+//! Before a step is executed, the storage layer loads the records with these keys from disk:
 //! * the step's own key, and the key of the transaction's payment or hold;
 //! * if the step is in a group: the group's key;
-//! * if the disk has a hold: the keys of the capture and of the void.
+//! * if the transaction has a hold on disk: the keys of the capture and of the void.
 //!
-//! For a refund, the store also loads the refunded sum of each leg of a payment or capture that is on disk. It may
-//! leave out a key that has legs in memory. A record in memory is newer than a loaded one, and takes precedence.
+//! For a refund of a payment or capture that is on disk, the storage layer also loads the refunded sum of each leg. It
+//! may skip a key whose legs are in memory. A record in memory is newer than a loaded record, and takes precedence.
 
 use alloc::vec::Vec;
 

@@ -1,11 +1,12 @@
-//! Checks the effective time of a single transfer that has the flag `backdated`.
+//! Validates the effective time (accounting date) of a transfer that has the flag `backdated`.
 //!
 //! Invariants
-//! * No transfer is effective after its own timestamp. Reports by effective time rely on that.
-//! * No new transfer is effective within its ledger's closed period. One without the flag needs no check, because its
-//!   timestamp is later than that of every closing.
+//! * A transfer's effective time is never later than its timestamp. Reports by effective time rely on that.
+//! * No new transfer is effective within its ledger's closed accounting period. A transfer without the flag needs no
+//!   check, because its timestamp is later than that of every closing.
 //!
-//! Not here: a refund's effective time against its original's (`refund.rs`), and steps (`step.rs`).
+//! Not here: comparing a refund's effective time with that of the refunded transfer (`refund.rs`), and the steps of
+//! transactions (`step.rs`).
 
 use super::event::EventTime;
 use super::refuse_if;

@@ -1,12 +1,14 @@
-//! Creates a control transfer, which freezes or unfreezes its debit account, sets that account's overdraft limit, or
-//! closes its ledger's books up to a past time.
+//! Creates a *control transfer*, which changes a setting instead of moving money. It freezes or unfreezes its debit
+//! account, sets that account's overdraft limit, or closes its ledger's accounting period up to a past time.
 //!
 //! Invariants
-//! * It moves no money: a client that may send only control transfers can change no balance.
-//! * Its accounts may be closed. Any writer can close an account and reopen it, and must not escape a freeze that way.
-//! * A freeze stops debits. So an account that spends by being credited can't be frozen: it would only look safe.
-//! * A limit is never set below what is drawn, so no account exceeds its limit.
-//! * A closed period only grows, and ends before the transfer that closes it. So no later plain transfer falls into it.
+//! * A control transfer moves no money, so a client that may send only control transfers can't change a balance.
+//! * It also works on closed accounts. Otherwise any writer could evade a freeze by closing and reopening the account.
+//! * A freeze blocks only debits. An account that spends by being credited can't be frozen, because the freeze wouldn't
+//!   protect it.
+//! * An overdraft limit is never set below the current overdraft, so no account exceeds its limit.
+//! * A closed period can only be extended, and ends before the timestamp of the transfer that closes it. So a later
+//!   transfer that isn't backdated never falls into the period.
 
 use super::event::EventTime;
 use super::move_or_reserve::{Resolved, check_fields, find_accounts};

@@ -1,10 +1,11 @@
 //! Creates an account.
 //!
 //! Invariants
-//! * An account starts with empty balances, and its id is used once. Repeating the same event answers `exists`; another
-//!   account under the same id answers the first field that differs.
-//! * The flags are compared as they are now: an account that was closed since answers `exists_with_different_flags`. A
-//!   freeze is not compared.
+//! * An account starts with zero balances.
+//! * An id is used only once. An identical retry returns `exists`. A different account with the same id returns a
+//!   status that names the first differing field.
+//! * A retry is compared with the account's current flags, so it returns `exists_with_different_flags` if the account
+//!   has since been closed. The comparison ignores whether the account is frozen.
 
 use super::event::{Event, EventTime, event_basics};
 use super::{imported, refuse_if};

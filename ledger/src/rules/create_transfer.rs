@@ -4,8 +4,9 @@
 //! `refund.rs`, and control transfers in `control.rs`.
 //!
 //! Invariants
-//! * An id is used once. Repeating the same event answers `exists`; another transfer under the same id answers the
-//!   first field that differs; a burnt id answers `id_already_failed`.
+//! * An id is used only once. An identical retry returns `exists`. A different transfer with the same id returns a
+//!   status that names the first differing field.
+//! * An id that an earlier failure has made unusable (a *burnt* id) returns `id_already_failed`.
 
 use super::event::{Event, EventTime, event_basics};
 use super::move_or_reserve::{BALANCING, Resolved, move_or_reserve};

@@ -1,5 +1,5 @@
-//! The interface between a request and its events: what `request.rs` and `imported.rs` need of an account or a
-//! transfer.
+//! The trait that lets `request.rs` and `imported.rs` handle accounts and transfers alike, as the *events* of a
+//! request.
 //!
 //! Not here: the implementations (`create_account.rs`, `create_transfer.rs`).
 

@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! * An expiry records a change event, but no transfer.
-//! * It releases the whole amount and reopens the accounts that the transfer closed, also if another transfer closed
-//!   them too.
+//! * An expiry releases the whole reserved amount. It also reopens the accounts that the pending transfer closed, even
+//!   if another transfer has closed them too.
 
 use super::post_or_void;
 use crate::books::Decision;

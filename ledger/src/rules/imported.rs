@@ -1,11 +1,13 @@
-//! Checks the timestamps of imported events: history from another system, with the timestamps that it had there.
+//! Validates the timestamps of imported accounts and transfers, which keep the timestamps that they had in another
+//! system.
 //!
-//! The first event decides for the whole request: all events are imported, or none.
+//! Either all events of a request are imported, or none is. The first event determines which.
 //!
 //! Invariants
-//! * A given timestamp is within 1 .. 2^63 - 1, before the time of the request, later than the last of its own kind,
-//!   and equal to none of the other kind. So timestamps stay unique, and each kind stays ordered by them.
-//! * The order is checked after `exists`, so that an import can be repeated.
+//! * An imported timestamp is within 1 .. 2^63 - 1, and earlier than the time of the request.
+//! * An imported account's timestamp is later than that of every account, and differs from that of every transfer. The
+//!   reverse holds for an imported transfer. So timestamps stay unique, and accounts and transfers each stay sorted.
+//! * The order is checked after the check for `exists`, so that an import can be retried.
 
 use super::event::{Event, EventTime};
 use super::refuse_if;

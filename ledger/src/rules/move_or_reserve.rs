@@ -1,12 +1,12 @@
-//! Creates an ordinary transfer, which moves money between two accounts, or a pending one, which reserves it.
+//! Creates an ordinary transfer, which moves money between two accounts, or a pending transfer, which reserves money.
 //!
-//! Refunds and control transfers use some of these steps too.
+//! Refunds and control transfers reuse some of these functions.
 //!
 //! Invariants
-//! * A sum that doesn't fit into a balance is refused before the limits are checked.
-//! * A limit compares with the amounts posted on the other side; money that is only pending there can't be spent.
-//! * An overdraft limit is read only where the transfer would be refused without it. A balancing transfer never draws
-//!   on it.
+//! * Overflow of a balance is checked before the accounts' limits.
+//! * Only posted funds can be spent. For example, a limit on debits counts the posted credits, but not pending credits.
+//! * The overdraft limit is read only if the transfer would be refused without it. A balancing transfer, which moves at
+//!   most the available balance, never uses the overdraft.
 //!
 //! Not here: the checks of the transfer's id (`create_transfer.rs`).
 

@@ -4,9 +4,9 @@
 //! * A pending transfer is resolved once: posted, voided or expired.
 //! * A post moves at most the reserved amount and releases the rest. A void releases all of it.
 //! * Nothing here can overflow or exceed a limit: the reserved amount was checked when the transfer was created.
-//! * A field that is zero is taken from the pending transfer, also when a retry is compared. Text and the
-//!   effective time are not.
-//! * A freeze stops neither: the money was promised before it.
+//! * A field that is zero is inherited from the pending transfer, including when a retry is compared with the stored
+//!   transfer. The text and the effective time aren't inherited.
+//! * Freezing an account blocks neither a post nor a void, because the money was reserved before the freeze.
 
 use super::event::EventTime;
 use super::{backdated, imported, refuse_if};

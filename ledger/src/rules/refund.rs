@@ -1,10 +1,10 @@
-//! Creates a refund: a single-phase transfer that returns all or part of an earlier one, its original.
+//! Creates a refund: a single-phase transfer that returns all or part of an earlier transfer, called the *original*.
 //!
 //! Invariants
 //! * The refunds of an original never add up to more than its amount.
 //! * A refund has its original's accounts, swapped.
-//! * A field that is zero is taken from the original, also when a retry is compared. Text and the effective time
-//!   are not.
+//! * A field that is zero is inherited from the original, including when a retry is compared with the stored refund.
+//!   The text and the effective time aren't inherited.
 //! * A refund is never effective before its original.
 
 use super::event::EventTime;

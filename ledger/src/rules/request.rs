@@ -1,14 +1,14 @@
-//! Runs a request: its events in order, and each chain as a unit.
+//! Executes the events (accounts or transfers) of a request in order, and each chain of linked events atomically.
 //!
-//! A chain is a series of events with the flag `linked`, ended by the first event without it. If one of them fails, it
-//! keeps its own status, all others answer `linked_event_failed`, and everything the chain did is undone. The events
-//! after the chain run as if it hadn't been there.
+//! A *chain* is a series of events with the flag `linked`, ended by the first event without the flag. If an event
+//! fails, the whole chain is rolled back. That event returns its own status, and the others return
+//! `linked_event_failed`. The events after the chain are unaffected.
 //!
 //! Invariants
-//! * The last event of a request can't be linked to a next one: it answers `linked_event_chain_open`, also in a chain
-//!   that has failed already.
-//! * In a failed chain the id of the first failing event is burnt if its status is transient, and stays burnt although
-//!   the chain is undone. The other ids remain usable.
+//! * If the last event of a request has the flag `linked`, it returns `linked_event_chain_open`, even if its chain has
+//!   already failed.
+//! * If the first failing event of a chain has a transient status, such as `exceeds_credits`, its id is *burnt*: it
+//!   can't be used again, although the chain is rolled back. The chain's other ids remain usable.
 
 use alloc::vec::Vec;
 

@@ -1,21 +1,24 @@
-//! Decides on a step of a transaction: its payment, hold, capture or void, or a refund. `transaction.rs` has the terms.
+//! Executes one step of a transaction: a payment, hold, capture, void or refund.
+//!
+//! A step either books its transfers (*legs*) or stores a refusal, under the step's idempotency key. To try again after
+//! a refusal, a client sends a higher *attempt* number. `transaction.rs` defines the other terms.
 //!
 //! ```text
-//! has the key an answer already? ─► are the accounts unchanged (conditions.rs)? ─► is the effective time allowed?
-//!     ─► does the state allow the step? ─► plan the legs (plan.rs, refund.rs) ─► book them as one chain (booking.rs)
-//!     ─► do the bounds hold (conditions.rs)? ─► store the legs or the refusal
+//! is a result stored for the key? ─► are the accounts unchanged (conditions.rs)? ─► is the effective time allowed?
+//!     ─► does the state allow the step? ─► plan the legs (plan.rs, refund.rs) ─► book them atomically (booking.rs)
+//!     ─► are the balances within their bounds (conditions.rs)? ─► store the legs or the refusal
 //! ```
 //!
 //! Invariants
-//! * A step has all its legs, consecutive in the journal, or none.
-//! * A key has at most one effect. After the refusal of an attempt, no attempt up to that one has an effect.
-//! * An item's sources add up to its amount, and its splits to no more.
-//! * The legs of a hold are all open or all ended.
-//! * Each leg's refunded sum follows from its item's refunded sum alone.
-//! * No step becomes effective in a closed period.
-//! * No answer to a step depends on the records of another ledger.
+//! * Either all legs of a step are booked, consecutively in the journal, or none is.
+//! * A key takes effect at most once. After an attempt is refused, neither it nor a lower attempt can take effect.
+//! * An item's sources add up to exactly its amount, and its splits to at most its amount.
+//! * The legs of a hold are either all open or all resolved.
+//! * The refunded sum of each leg depends only on the refunded sum of its item.
+//! * No step becomes effective in a closed accounting period.
+//! * A step's result never depends on the records of another ledger.
 //!
-//! Not here: steps that are linked to others (`group.rs`).
+//! Not here: groups of linked steps (`group.rs`).
 
 mod booking;
 mod conditions;

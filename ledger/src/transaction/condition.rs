@@ -1,8 +1,8 @@
-//! Conditions, which make a step depend on the balances of accounts.
+//! Conditions on account balances, which must hold for a transaction step to be booked.
 //!
-//! A condition is either a *bound*, which must hold after the step's last leg, or *unchanged*, which must hold before
-//! its first leg. A bound counts held money in the way that is least favourable to it, so capturing or voiding a hold
-//! never breaks a bound that the hold has met.
+//! A *bound*, such as a minimum balance, must hold after the step's transfers. An *unchanged* condition requires that
+//! an account has given balances before them. A bound counts pending amounts at their worst case, so capturing or
+//! voiding a hold never violates a bound that the hold satisfied.
 //!
 //! Not here: when conditions are checked, and what happens if one fails (`rules/step/conditions.rs`).
 

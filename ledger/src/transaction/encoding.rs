@@ -1,7 +1,7 @@
-//! The bytes of steps, legs, keys, refusals and outcomes, and the fingerprint of a step.
+//! The binary encoding of the transaction types (`transaction.rs`), and a step's *fingerprint*: the hash of its body.
 //!
-//! Integers are little-endian. A name is its length in one byte, and its characters. `x?` is the byte 0, or the byte 1
-//! and `x`. `[x]` is a count in one byte, and that many `x`.
+//! Integers are little-endian. A name is a one-byte length followed by its characters. `x?` is optional: either the
+//! byte 0, or the byte 1 followed by `x`. `[x]` is a list: a one-byte count followed by that many `x`.
 //!
 //! ```text
 //! step      attempt u16, flags u8, [condition] if flag 2 is set, body          flag 1 means "linked"
@@ -28,9 +28,9 @@
 //! ```
 //!
 //! Invariants
-//! * The bytes of a body never change, because stored fingerprints are their hashes. A step that uses a field of a
-//!   later release gets another version byte, and all other steps keep version 1.
-//! * A step that decodes is valid.
+//! * The encoding of a body never changes, because stored fingerprints depend on it. A step that uses a field from a
+//!   later release gets a new version byte, and all other steps keep version 1.
+//! * Every successfully decoded step is valid.
 
 use alloc::{boxed::Box, vec::Vec};
 

@@ -1,6 +1,6 @@
-//! A group: consecutive steps of a request that are linked, and so are booked all or none.
+//! A *group*: consecutive transaction steps in a request that are linked, and so are booked atomically.
 //!
-//! Not here: how a group is decided (`rules/step/group.rs`).
+//! Not here: how a group is executed (`rules/step/group.rs`).
 
 use alloc::{string::String, vec::Vec};
 use core::fmt::Write as _;

@@ -1,4 +1,5 @@
-//! What identifies a step: its key says which step it is, and its fingerprint says what the step asked for.
+//! The idempotency key of a transaction step, and the step's *fingerprint*: a hash of its content, which distinguishes
+//! a retry from a different request with the same key.
 
 use core::{fmt, str::FromStr};
 

@@ -1,4 +1,5 @@
-//! What a transfer says about its transaction, if it is a leg: one of the transfers that a step has booked.
+//! The metadata that ties a transfer to its transaction. A transfer that a transaction step has booked is called a
+//! *leg*.
 
 use super::{Fingerprint, LEGS_MAX, Name, StepKey, StepKind};
 use crate::Invalid;

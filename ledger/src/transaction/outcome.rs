@@ -1,4 +1,4 @@
-//! What the ledger remembers of a step, and what callers learn about steps and transactions.
+//! The outcomes of transaction steps: the records that the ledger stores, and the results that callers receive.
 
 use alloc::{boxed::Box, vec::Vec};
 

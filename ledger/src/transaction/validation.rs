@@ -1,5 +1,6 @@
-//! Checks what can be known of a step without the books. A step that fails here is malformed: it never enters the log,
-//! and doesn't use up its attempt.
+//! Validates a transaction step without reading the ledger's state.
+//!
+//! A step that fails these checks is malformed. It never enters the log, and its attempt number remains usable.
 
 use alloc::{format, string::String};
 use core::fmt;

@@ -1,4 +1,4 @@
-//! Generates random requests that refer to what exists: accounts, pending transfers, earlier ids and timestamps.
+//! Generates random requests that refer to existing accounts, pending transfers, ids and timestamps.
 
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, TIMESTAMP_MAX, Text, Transfer, TransferFlags, TransferId,

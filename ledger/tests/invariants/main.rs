@@ -1,16 +1,17 @@
-//! Property tests of the invariants: random requests, judged by a plain model (`model.rs`).
+//! Property tests of the ledger's invariants: runs random requests, and compares the results with a reference model
+//! (`model.rs`).
 //!
-//! Ids, accounts, amounts and times are drawn from small ranges, so that rare cases are frequent: retries with one
-//! field changed, chains that fail late, limits, balancing, closing, frozen accounts, refunds, text, imports, expiry on
-//! the nanosecond, amounts near 2^128. Between the requests the test acts as the store: it seals, flushes, forgets,
-//! loads what is unresolved, and restarts from what was flushed.
+//! Ids, accounts, amounts and times are drawn from small ranges, so that edge cases are frequent: retries with one
+//! field changed, chains that fail late, limits, balancing, closing, frozen accounts, refunds, text, imports, expiry at
+//! the exact nanosecond, and amounts near 2^128. Between requests, the test acts as the storage layer: it flushes and
+//! drops write buffers, loads records on demand, and restarts from the flushed state.
 //!
 //! Invariants
-//! * Each result equals the model's: status and timestamp. So does each change event, with the balances after it, and
-//!   each account.
+//! * The status and timestamp of each result equal the model's. So do all accounts, and all change events with their
+//!   balances.
 //! * Debits equal credits, and no account exceeds its limit, after each event.
 //! * Refunds never exceed their original, and a frozen account's debits never grow.
-//! * No result depends on what is in memory; a restart leaves no trace.
+//! * No result depends on which records are in memory, or on whether there was a restart.
 //! * The running digest equals the recomputed one.
 
 mod generators;

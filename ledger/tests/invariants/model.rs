@@ -1,10 +1,11 @@
-//! A plain model of the ledger, against which the rules are tested.
+//! A reference model of the ledger, against which the rules are tested.
 //!
-//! It is written from docs/reference/ledger.md, shares no code with the rules, and is as simple as possible: it stores
-//! what was created, the outcome of each pending transfer, and the burnt ids. It computes every balance, limit and
-//! freeze anew from these, undoes a chain by returning to a copy of itself, and finds due transfers by searching all.
+//! The model is written from docs/reference/ledger.md, shares no code with the rules, and is as simple as possible. It
+//! stores the created records, the outcome of each pending transfer, and the ids of failed transfers that can't be
+//! reused. It recomputes every balance, limit and freeze from these, rolls back a chain by restoring a copy of itself,
+//! and finds expired transfers by a linear search.
 //!
-//! Of the crate under test it uses only the records, as plain fields; it reads the flags bit by bit.
+//! From the crate under test, the model uses only the record types, as plain data. It decodes the flags itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Runs requests against the books and the model at once, with a simple store beside them, and compares everything.
+//! The test driver: runs each request against both the ledger and the reference model, and compares their results and
+//! states. It also simulates the storage layer.
 
 use std::collections::{BTreeMap, BTreeSet};
 

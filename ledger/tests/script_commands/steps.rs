@@ -1,4 +1,4 @@
-//! The scripts' command for the steps of transactions.
+//! Implements the `step` command of the golden test scripts, which executes a step of a transaction.
 //!
 //! ```text
 //! step pay|hold|capture|void ID [ITEM.. | all] [FIELD=VALUE..]
@@ -11,8 +11,8 @@
 //!         ACCOUNT unchanged DEBITS_PENDING DEBITS_POSTED CREDITS_PENDING CREDITS_POSTED
 //! ```
 //!
-//! The ledger and all codes are 1 by default. `skip` in the place of `step` skips the step instead of executing it.
-//! `linked` in the place of `step` links the step to the next one, with which it is then executed or skipped.
+//! The ledger and all codes are 1 by default. Write `skip` instead of `step` to skip the step rather than execute it.
+//! Write `linked` instead of `step` to link the step to the next step, so that both are executed or skipped together.
 
 use std::fmt::Write as _;
 

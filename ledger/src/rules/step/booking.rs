@@ -1,8 +1,10 @@
-//! Books the planned legs of a step by the rules of ordinary transfers, within a linked chain.
+//! Books the planned transfers (*legs*) of a transaction step as one atomic chain, using the rules for ordinary
+//! transfers.
 //!
 //! Invariants
-//! * If one leg is refused, the legs before it in its chain are undone.
-//! * A leg's id follows from its timestamp. Timestamps are unique, and no caller can use such an id, so it is unused.
+//! * If a leg is refused, the earlier legs of its chain are rolled back.
+//! * A leg's id is derived from its timestamp. The id is always unused, because timestamps are unique and clients can't
+//!   use such ids.
 
 use alloc::vec::Vec;
 

@@ -1,11 +1,13 @@
-//! Checks the conditions of a step, before and after its legs are booked.
+//! Checks the conditions that a transaction step places on account balances (`transaction/condition.rs`).
 //!
-//! The caller books the step within a chain, and undoes the chain if a check fails.
+//! An `unchanged` condition is checked before the step's transfers (*legs*) are booked, and a bound on a balance is
+//! checked afterwards. If a check fails, the calling code rolls the step back.
 //!
 //! Invariants
 //! * The bounds of a booked step hold immediately after its last leg.
-//! * A step whose conditions hold has the result that it would have without them.
-//! * An account's balances are read only after its ledger was checked, so no result depends on another ledger.
+//! * If its conditions hold, a step has the same result as it would have without them.
+//! * An account's balances are read only after checking that the account is in the step's ledger, so no result depends
+//!   on another ledger.
 
 use super::fault::Fault;
 use crate::{Balances, Books, Condition, Requirement, Step, StepStatus as Status};

@@ -1,10 +1,10 @@
-//! The reason why a step can't be booked, and how that reason becomes a stored refusal.
+//! The reason why a transaction step can't be booked ([`Fault`]), and its conversion into a stored refusal.
 //!
-//! A check reports a [`Fault`] while the step's earlier legs are still booked. The fault becomes a refusal after those
-//! legs are undone, so the refusal can show an account's value both with and without the step.
+//! A check reports a [`Fault`] while the step's earlier transfers are still booked. The fault is converted after those
+//! transfers are rolled back, so the refusal can show an account's value both with and without the step.
 //!
 //! Invariants
-//! * A refusal has numbers only for an account that a check has found in the step's own ledger.
+//! * A refusal includes an account's amounts only if a check has confirmed that the account is in the step's ledger.
 
 use alloc::boxed::Box;
 

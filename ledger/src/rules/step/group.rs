@@ -1,4 +1,7 @@
-//! Decides on a group of two or more linked steps, its members. The first row that matches gives the answer:
+//! Executes a *group*: two or more linked transaction steps (its *members*), which are booked atomically.
+//!
+//! A group may be a retry, so the stored results are checked first. A member that was already booked has transfers
+//! (*legs*). A step's *body* is its content, without the attempt number and conditions. The first matching row applies:
 //!
 //! | found                                                        | status                       |
 //! |--------------------------------------------------------------|------------------------------|
@@ -7,15 +10,15 @@
 //! | only some members have legs                                  | `step_already_booked`        |
 //! | the group's key has a refusal of this attempt and body       | the same refusal             |
 //! | it has another refusal of this attempt, or of a higher one   | `attempt_already_refused`    |
-//! | anything else                                                | the group is decided now     |
+//! | anything else                                                | the group is executed now    |
 //!
 //! In the first three rows the group can never be booked, so nothing needs to be stored.
 //!
 //! Invariants
-//! * All members book legs, or none does. So a void that finds no open hold refuses its group, although it would
-//!   succeed alone. Otherwise two groups could both replace one expired hold.
-//! * A refusal is stored only under the group's key. Lone steps and other groups are answered as if a refused group had
-//!   never been sent, and a group ignores their refusals.
+//! * Either all members book legs, or none does. So a void that finds no open hold fails its group, although the void
+//!   would succeed alone. Otherwise two groups could both replace the same expired hold.
+//! * A group's refusal is stored only under the group's key. It doesn't affect unlinked steps or other groups, and
+//!   their refusals don't affect the group.
 //! * A member's conditions see the legs of the earlier members, but not those of the later members.
 //! * The legs of all members form one chain, with consecutive timestamps.
 

@@ -1,4 +1,5 @@
-//! What the planning and the booking of a step pass to each other: legs that exist, and legs to book.
+//! The types that the planning and the booking of a transaction step share: its existing transfers (*legs*), and the
+//! legs to be booked.
 
 use alloc::vec::Vec;
 

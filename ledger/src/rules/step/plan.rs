@@ -1,6 +1,7 @@
-//! Plans the legs of a payment, a hold or a capture. Planning reads the books, and changes nothing.
+//! Computes the transfers (*legs*) that a payment, hold or capture must book, without changing any state.
 //!
-//! The items are planned in order. Each item gets these legs:
+//! In each item of a step, the *sources* pay the account `to`, which then pays the *splits* (`transaction.rs`). The
+//! items are planned in order, and each item gets these legs:
 //!
 //! ```text
 //! 1. in a capture, a post or a void for each held leg     source ─► to
@@ -9,9 +10,9 @@
 //! ```
 //!
 //! Invariants
-//! * An account's balance is read only after its ledger was checked. Otherwise the answer would reveal the balance of
-//!   another tenant's account.
-//! * No amount makes the planning panic. A sum that doesn't fit into a balance is refused when its leg is booked.
+//! * An account's balance is read only after checking that the account is in the step's ledger. Otherwise the result
+//!   could reveal the balance of another tenant's account.
+//! * No amount makes the planning panic. A leg that would overflow a balance is refused when it is booked.
 //!
 //! Not here: limits, freezes and closed accounts, which the rules of transfers check (`booking.rs`).
 

@@ -1,12 +1,13 @@
-//! Plans the legs of a refund, which undoes items of a payment or capture, the last booked item first.
+//! Computes the transfers (*legs*) of a refund, which reverses the items of a payment or capture, last item first.
 //!
-//! Within an item, the splits first return their shares to the item's account `to`, in proportion. Then `to` repays the
-//! sources, the last source first: so a wallet is repaid before the promotional credit that was spent ahead of it.
+//! In the original item, the *sources* paid the account `to`, which then paid the *splits*. In a refund, the splits
+//! first return their proportional shares to `to`. Then `to` repays the sources in reverse order. For example, a wallet
+//! is repaid before the promotional credit that was spent ahead of it.
 //!
 //! Invariants
-//! * What each leg has returned depends only on the sum of the item's refunds, and never falls when that sum rises.
-//! * After the last refund, each leg has returned exactly its amount.
-//! * The rounding never changes, because stored sums depend on it.
+//! * The refunded sum of each leg depends only on the item's refunded sum, and never decreases as that sum grows.
+//! * After a full refund, each leg has returned exactly its amount.
+//! * The rounding must never change, because stored sums depend on it.
 
 use alloc::vec::Vec;
 
