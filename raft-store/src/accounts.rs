@@ -1,17 +1,19 @@
-//! Persists accounts: pages of 32 records, of which each flush writes one contiguous range (a stripe).
+//! Persists accounts by incremental checkpointing: they are divided into contiguous ranges (*stripes*), which flushes
+//! write in turn.
 //!
-//! All accounts are in memory. With millions of them, writing each one that was touched since the last flush would cost
-//! more than everything else together (docs/internals/decisions/0003). So each flush writes one contiguous stripe in
-//! turn, and the pages of new accounts. A restart reads all pages, and then replays the events since the oldest stripe
-//! was written, each of which contains the balances of its two accounts.
+//! All accounts are kept in memory, and are stored in pages of 32 records. With millions of accounts, writing every
+//! modified account would dominate the cost of a flush (docs/internals/decisions/0003). So each flush writes only the
+//! oldest stripe (with its neighbours, if there are many stripes), and the pages of new accounts. A restart reads all
+//! pages, and then replays the journal from the point at which the oldest stripe was written. Each journal event has
+//! the new balances of its two accounts.
 //!
 //! Invariants
-//! * A page on disk is at least as new as its stripe's event number says, and every event from that number on is in the
-//!   journal. The last event wins.
-//! * The oldest stripe is at most [`STRIPE_AGE_FLUSHES_MAX`] flushes old. Up to [`ACCOUNTS_PER_STRIPE`] accounts are
-//!   one stripe, written by every flush.
+//! * Each stripe records an event number. Its pages reflect at least the events before that number, and the journal has
+//!   every event from that number on. During a replay, an account's last event determines its balances.
+//! * The oldest stripe is at most [`STRIPE_AGE_FLUSHES_MAX`] flushes old. Up to [`ACCOUNTS_PER_STRIPE`] accounts form a
+//!   single stripe, which every flush writes.
 //!
-//! Not here: the accounts themselves (`ledger`'s Books), their limits and text (`flushed_state/rows.rs`).
+//! Not here: the accounts in memory (`ledger`'s Books), and their limits and text (`flushed_state/rows.rs`).
 
 use std::ops::Range;
 

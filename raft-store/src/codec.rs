@@ -1,12 +1,12 @@
-//! Encodes values of the state with a version and a checksum over themselves and their key, and numbers in
-//! few bytes.
+//! The low-level encoding of the state's values: adds a version and a checksum to each value, and encodes integers as
+//! varints.
 //!
 //! ```text
 //! payload … | version u8 | xxh3-64 u64 (of the payload and the version, seeded by the hash of family and key)
 //! ```
 //!
-//! The checksum covers the key, so that a value under the wrong key is noticed as well as a flipped bit. It is at the
-//! end, so that a page is built and checksummed in one buffer.
+//! The checksum also covers the key, so it detects a value under the wrong key as well as a flipped bit. It comes last,
+//! so that a page can be built and checksummed in one buffer.
 //!
 //! Not here: the log's records and the snapshot's manifest, which have checksums of their own (`raft-log`).
 

@@ -1,7 +1,8 @@
-//! The mark on a damaged state. It is published in memory, stored in the state's directory, and pauses compaction.
+//! Records that this replica's stored state is damaged, by a *mark*: a text that describes the damage.
 //!
-//! The mark is a text that describes the damage. A mark that a read error has caused can be cleared, because the data
-//! may be intact. Any other mark stays until the state is replaced.
+//! The mark is published to other tasks and stored in the state's directory. Compaction is paused while it is set. A
+//! mark that was caused by a read error can be cleared, because the data may be intact. Any other mark remains until
+//! the state is replaced.
 //!
 //! Not here: finding damage (`reader/scrub.rs`), and repairing it (`snapshot/repair.rs`).
 

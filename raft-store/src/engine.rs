@@ -1,16 +1,17 @@
-//! The key-value engine beneath the state: an interface with two implementations, RocksDB and memory.
+//! The interface to the key-value engine that stores the state, with two implementations.
 //!
-//! The keys lie in five families. RocksDB ([`rocks`]) is used in production; memory ([`memory`]) in simulations, where
-//! a crash must be able to lose what was not flushed. One test suite runs on both (`tests/state/engine_contract.rs`).
+//! The keys are divided into five column families. Production uses RocksDB ([`rocks`]). Simulations use an in-memory
+//! engine ([`memory`]), which loses unflushed data in a simulated crash. One test suite runs on both
+//! (`tests/state/engine_contract.rs`).
 //!
 //! Invariants
-//! * A batch is written whole or not at all, and becomes durable whole or not at all: a crash leaves the state after a
-//!   prefix of the batches.
-//! * What was written before a successful [`Engine::flush`] is durable. Nothing else is promised to be.
-//! * Rows can also be staged ([`Engine::stage`]) and appear together, durable at once, independently of the batches
-//!   ([`Engine::ingest`]). Nothing durable may refer to them before, so a crash leaves at most rows without a
-//!   reference.
-//! * One thread writes at a time (the Flush lane). Any number read.
+//! * A batch is atomic, both when it is written and when it becomes durable. After a crash, the state reflects a prefix
+//!   of the batches.
+//! * Data is guaranteed to be durable only after a successful [`Engine::flush`].
+//! * Rows can also be bulk-loaded, independently of the batches: [`Engine::stage`] collects them, and
+//!   [`Engine::ingest`] atomically makes them visible and durable. No durable data may refer to them before that, so a
+//!   crash leaves at worst unreferenced rows.
+//! * Only one thread writes at a time (`Lane::Flush`). Any number of threads may read.
 //!
 //! Not here: what keys and values mean (`schema.rs`), checksums (`codec.rs`), and when to flush (`flush.rs`).
 

@@ -1,11 +1,12 @@
-//! Reads the whole flushed state in order, for exports: accounts, events, and the digest to verify them by.
+//! Reads the whole on-disk state sequentially for an export: the accounts, the change events, and the digest (checksum)
+//! that verifies them.
 //!
 //! Invariants
-//! * Everything is of one log index, that of the flush; entries applied meanwhile are not included.
-//! * Memory holds one piece at a time, however large the state.
-//! * A reader of everything can recompute the digest.
+//! * All data is consistent as of one flush's log index. Entries that are applied during the export aren't included.
+//! * Only one chunk is in memory at a time, however large the state is.
+//! * A client that reads everything can recompute the digest.
 //!
-//! Not here: the format that it is written in (`ops/cli/src/ledger/export`).
+//! Not here: the format of an export (`ops/cli/src/ledger/export`).
 
 use std::sync::Arc;
 

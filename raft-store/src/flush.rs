@@ -1,20 +1,22 @@
-//! Schedules flushes: what was applied in memory becomes durable in one atomic batch, while further entries are
-//! applied.
+//! Schedules flushes, which write the in-memory changes to disk as one atomic batch while further entries are applied.
+//!
+//! As with an LSM tree's memtable, the write buffers are first made read-only (*sealed*). A background thread (the
+//! *Flush lane*) then writes them:
 //!
 //! ```text
-//! apply:  … seal ─┬─ continues; lookups still see the sealed buffers ── adopts the new FlushedState, drops them
+//! apply:  … seal ─┬─ continues; lookups still see the sealed buffers ── switches to the new FlushedState, drops them
 //! Flush lane:     └─ pages, index runs, rows, header -> write -> flush -> a step of each merge ┘
 //! ```
 //!
 //! Invariants
-//! * The batch holds all of the sealed write buffers, and the header that says so: a crash leaves the state of this
-//!   flush, or of the flush before.
-//! * Nothing is flushed before the log has it durably.
-//! * When the buffers are sealed, and what is written, follow from the entries alone (and from restarts and snapshots),
-//!   never from timing. A slow flush delays the next entry, but doesn't move the point at which the next flush begins.
-//! * Memory is bounded: two intervals of events (one sealed, one growing), and one batch.
+//! * A batch contains all sealed buffers and the matching state header. So a crash leaves the state of either this
+//!   flush or the previous flush.
+//! * An entry's changes are flushed only after the entry is durable in the log.
+//! * When the buffers are sealed, and what is written, depend only on the entries, restarts and snapshots, never on
+//!   timing. A slow flush delays the next entry, but doesn't change the entry at which the next flush begins.
+//! * Memory is bounded by two flush intervals of events (one sealed, one growing) and one batch.
 //!
-//! Not here: how the batch is made (`flush/flusher.rs`).
+//! Not here: building the batch (`flush/flusher.rs`).
 
 mod flusher;
 

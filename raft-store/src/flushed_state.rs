@@ -1,18 +1,19 @@
-//! The state as of the last flush, for lookups that memory can't answer.
+//! An immutable view of the on-disk state as of the last flush, for looking up records that aren't in memory.
 //!
-//! A `FlushedState` never changes; the next flush makes a new one. A reader that holds one sees the same state until it
-//! drops it.
+//! Each flush creates a new `FlushedState`. A reader sees the same state for as long as it holds its `FlushedState`.
 //!
 //! Terms
-//! * The *journal* holds all events in order, in *pages* of a fixed number of events.
+//! * The *journal* holds all change events in order, in *pages* of a fixed number of events.
 //! * The *tail* is the events after the last full page. It is kept in memory.
+//! * An *index run* is a sorted run of a secondary index on the journal (`runs.rs`).
 //!
 //! Invariants
-//! * A read costs a number of pages that depends on its result and, logarithmically, on history; nothing is scanned
-//!   that isn't returned.
-//! * What an index run leads to is compared in full (id, timestamp) before it is used.
+//! * The number of pages that a read costs depends on the size of its result, and logarithmically on the size of the
+//!   history. A read scans nothing that it doesn't return.
+//! * A record that is found through an index run is compared in full (id, timestamp) before it is used.
 //!
-//! Not here: what happened since (`ledger`'s Books), and which of the two to use (`state_machine.rs`, `reader.rs`).
+//! Not here: the changes since the last flush (`ledger`'s Books), and combining the two (`state_machine.rs`,
+//! `reader.rs`).
 
 mod books;
 mod ids;

@@ -1,9 +1,9 @@
-//! The directory of a Raft group: its paths, the pointer to the state in use, and the file that bars a damaged state
-//! (fence).
+//! The layout of a Raft group's directory, including the pointer to the current state and the *fence* file, which
+//! prevents a diverged replica from starting.
 //!
 //! ```text
 //! group-0/CURRENT          names the state in use, with a checksum: "state-3 8bca2f31"
-//! group-0/state-3/         the engine's
+//! group-0/state-3/         the key-value engine's files
 //! group-0/state-3/DAMAGED  describes damage that was found in this state
 //! group-0/snapshots/       snap-<index>-<term>[.<n>]/, complete ones only, and building/
 //! group-0/incoming/        a snapshot that is being received
@@ -12,14 +12,14 @@
 //! group-0/repairs          when each repair began
 //! group-0/unconfirmed      names a state that was copied from a peer, until the other voters have confirmed it
 //! group-0/digests          this replica's recent digests
-//! group-0/FENCED           this replica differed from the others: it must not start with this state
+//! group-0/FENCED           this replica's state differed from the others', so it must not start with this state
 //! ```
 //!
 //! Invariants
-//! * A directory becomes the state by one rename of `CURRENT`, after everything in it is durable: a crash leaves the
-//!   old state or the new one.
-//! * What `CURRENT` doesn't name, and what isn't complete, is removed once a start has loaded the state. Interrupted
-//!   transfers are kept, to be resumed.
+//! * A new state directory takes effect by an atomic rename of `CURRENT`, after all its files are durable. So a crash
+//!   leaves either the old state or the new state.
+//! * At startup, after the state has loaded, other state directories and incomplete files are removed. Interrupted
+//!   snapshot transfers are kept, so that they can be resumed.
 //!
 //! Not here: the log (`raft-store/log/src/log`), and which node the data directory belongs to
 //! (`raft-store/log/src/identity.rs`).

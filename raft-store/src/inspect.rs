@@ -1,12 +1,12 @@
 //! Inspects the directory of a stopped node, without changing it: log, vote, snapshots and state.
 //!
 //! Invariants
-//! * The directory is locked meanwhile: it is never one that a node has open, and no node can start with it.
-//! * Nothing of the node's is changed: damage is reported and left as it is. (RocksDB writes its own messages into
-//!   `LOG` beside the state.)
-//! * What is returned is bounded by the caller.
+//! * The directory is locked during the inspection, so no node can be using it or start with it.
+//! * The node's data is never changed, and damage is reported but not repaired. RocksDB does write its own messages to
+//!   the file `LOG`.
+//! * The caller limits how much is returned.
 //!
-//! Not here: how it is shown (`ops/cli/src/monitoring/inspect.rs`).
+//! Not here: displaying the results (`ops/cli/src/monitoring/inspect.rs`).
 
 use std::{collections::BTreeSet, ops::Range, path::Path, sync::Arc};
 

@@ -1,20 +1,22 @@
-//! Encodes the journal's pages of events: the only part of the state that grows with history, packed so that one event
-//! can be read alone.
+//! The page format of the *journal*: the append-only sequence of change events, each of which records a balance change.
+//!
+//! The journal is the only part of the state that grows with history. A page is compact, but each of its events can be
+//! decoded separately.
 //!
 //! ```text
 //! page   first_timestamp u64 | transfer_floor u64 | ends u16 x count | events …
 //! event  marks u16 | varint fields, zero ones omitted (see `put_event`) | text, if any
 //! ```
 //!
-//! `first_timestamp` is the log time of the page's first event; `transfer_floor` is the highest timestamp of a transfer
-//! before it. Both ascend from page to page, so that a binary search finds a time, whether it is an event's or an
-//! imported transfer's.
+//! `first_timestamp` is the timestamp of the page's first event. `transfer_floor` is the highest timestamp of any
+//! transfer before that event. Both increase from page to page, so a binary search can find either an event's timestamp
+//! or the older timestamp of an imported transfer.
 //!
 //! Invariants
-//! * A page in the journal holds [`EVENTS_PER_PAGE`] events and is written once. The events that don't fill a page yet
-//!   are the tail, one row that each flush rewrites.
+//! * A page holds [`EVENTS_PER_PAGE`] events and is immutable. The newest events, which don't fill a page yet, are
+//!   stored in one row (the *tail*) that each flush rewrites.
 //!
-//! Not here: finding an event by id or account (`runs.rs`), the events not flushed yet (`ledger`'s Books).
+//! Not here: finding an event by id or account (`runs.rs`), and unflushed events (`ledger`'s Books).
 
 use std::ops::Deref;
 

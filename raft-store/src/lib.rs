@@ -1,4 +1,5 @@
-//! The storage of one replica: its log (`jangbu_raft_log`), and the ledger's state that follows from it, on RocksDB.
+//! The storage layer of a replica: the Raft log (`jangbu_raft_log`), and the state machine, which keeps the ledger's
+//! state in memory (`Books`) and periodically flushes it to RocksDB.
 //!
 //! ```text
 //! openraft ── LogStore      -> segment files (`raft-log`)
@@ -8,14 +9,14 @@
 //! ```
 //!
 //! Invariants
-//! * The log must never be lost. The state is the result of applying it, as of the last flush; a restart applies the
-//!   rest again.
-//! * Everything of a group lies in its directory, and every path, record and snapshot names the group.
-//! * No state is durable before the log that it follows from is, on the same disk: after a crash the log reaches at
-//!   least as far as the state.
+//! * The log must never be lost. The on-disk state is the result of applying the log up to the last flush, and a
+//!   restart replays the remaining entries.
+//! * All data of a Raft group is in that group's directory, and every path, record and snapshot identifies its group.
+//! * A state becomes durable only after its log entries are durable on the same disk. So after a crash, the log is
+//!   never behind the state.
 //! * Damaged data is never served. A corrupt state is replaced ([`Repair`]); other faults stop the replica ([`Fatal`]).
 //!
-//! Not here: the rules of money (`ledger`), connections between replicas (`node`), the encoding of entries (`proto`).
+//! Not here: the accounting rules (`ledger`), connections between replicas (`node`), the encoding of entries (`proto`).
 
 pub mod accounts;
 pub mod codec;

@@ -2,8 +2,9 @@
 //!
 //! Invariants
 //! * A database is created only at the first start.
-//! * No table, snapshot or skipped log segment is deleted until the state has loaded, and the log continues it without
-//!   a gap. RocksDB deletes the tables that its manifest doesn't list, so the state is loaded read-only first.
+//! * No SST file, snapshot or skipped log segment is deleted until the state has loaded and the log is known to
+//!   continue it without a gap. RocksDB deletes SST files that its manifest doesn't list, so the state is first opened
+//!   read-only.
 //!
 //! Not here: recovering the log (`raft-store/log`), preparing a replacement for the state (`snapshot/repair.rs`).
 

@@ -1,22 +1,22 @@
-//! Serves queries from the applied state. Every response holds at one log index, and returns it.
+//! Serves queries from the applied state. Each response is consistent as of one log index, and includes that index.
 //!
 //! ```text
-//! read lock { what is in memory, the applied point, the flushed state } -> (Read lane: the disk) -> one answer
+//! read lock { in-memory data, applied log index, view of the disk } -> (read threads: the disk) -> response
 //! ```
 //!
-//! Accounts are all in memory. Transfers since the last flush are in memory, older ones in the journal, found by id, by
-//! account or reference (index runs), or by a scan.
+//! All accounts are in memory, and so are the transfers since the last flush. Older transfers are in the on-disk
+//! journal, and are found through the indexes by id, account or reference (`runs.rs`), or by a scan.
 //!
 //! Invariants
-//! * Events never change once written, so a response put together from memory and disk is that of the moment the lock
-//!   was held.
+//! * Change events are immutable, so a response that combines memory and disk reflects the moment when the lock was
+//!   held.
 //! * A search of all accounts, or of one account's events in memory, releases the lock and yields after each chunk. So
-//!   it ends when its caller drops it, at a deadline for example.
-//! * Work that waits for the disk is dropped with its caller.
-//! * A query examines at most [`EXAMINED_MAX`] events; a result that ends there says how far it got (`scanned_to`),
-//!   which lies within the range that was asked for: a caller that continues from there makes progress.
+//!   the search stops when its future is dropped, for example at a deadline.
+//! * Queued disk reads are cancelled when their caller's future is dropped.
+//! * A query examines at most [`EXAMINED_MAX`] events. If it reaches that limit, it returns how far it got
+//!   (`scanned_to`). That position is within the requested range, so a caller that continues from it makes progress.
 //!
-//! Not here: whether this replica is fresh enough to answer (`node`'s reader), and the encoding of responses (`proto`).
+//! Not here: whether this replica is fresh enough to serve a read (`node`), and the encoding of responses (`proto`).
 
 mod references;
 mod scan;

@@ -1,8 +1,9 @@
-//! Recovers from the permanent loss of a majority: makes a stopped survivor the only member of a new cluster.
+//! Disaster recovery after the permanent loss of a majority: makes a stopped surviving node the only member of a new
+//! cluster.
 //!
-//! Raft's guarantees hold as long as a majority keeps its disks. Here an operator declares that it hasn't, and accepts
-//! that what only the lost nodes had may be lost. The survivor keeps its uncommitted entries too, because they may have
-//! been acknowledged.
+//! Raft's guarantees hold only while a majority keeps its data. By running a recovery, an operator declares that the
+//! majority is lost, and accepts losing the entries that only the lost nodes had. The survivor also keeps the entries
+//! that it doesn't know to be committed, because they may have been acknowledged to clients.
 //!
 //! ```text
 //! Survivor::open ─► begin ─► add_committed ─► finish: new membership, audit record, writes suspended
@@ -14,8 +15,8 @@
 //! * No node starts with the directory between `begin` and the last write of `finish`.
 //! * After an interruption, [`Survivor::open`] sees the old cluster's history again, without the entries that `finish`
 //!   has appended. So the recovery can simply be repeated.
-//! * Bad log segments that the snapshot covers are skipped. The node removes them once its state has loaded.
-//! * A directory that is in use, that was fenced, or that awaits a repair is refused.
+//! * Damaged log segments are skipped if the snapshot covers them. The node removes them once its state has loaded.
+//! * A directory is refused if it is in use, was fenced because its state diverged, or awaits a repair.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost
 //! (`ops/cli/src/recovery/recover.rs`).

@@ -1,14 +1,14 @@
-//! The latest transfers that the rules refused, with their reasons, for diagnosing a failed payment.
+//! An in-memory record of recently refused transfers and their reasons, for diagnosing failed payments.
 //!
-//! They are not part of the replicated state: each replica notes what it applies, in memory, and begins anew with a
-//! restart or an installed snapshot. Refused steps of transactions are only counted here, because the ledger stores
-//! their reasons.
+//! The record isn't part of the replicated state. Each replica fills it as it applies entries, and starts afresh after
+//! a restart or after installing a snapshot. Refused transaction steps are only counted here, because the ledger itself
+//! stores their reasons.
 //!
 //! Invariants
-//! * No decision, digest or file depends on them.
-//! * The reason for which an id was burnt isn't replaced by that of a later attempt.
+//! * No result, digest or file depends on this record.
+//! * If a refusal has made an id permanently unusable (*burnt*), later attempts don't overwrite that refusal's reason.
 //!
-//! Not here: whether the id has been used since (`reader/transfers.rs`).
+//! Not here: whether the id has since been used successfully (`reader/transfers.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

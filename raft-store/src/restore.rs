@@ -1,21 +1,22 @@
-//! Restores a backup into an empty directory: its node becomes the only member of a new cluster, to which others can be
-//! added.
+//! Restores a backup into an empty data directory. The node becomes the only member of a new cluster, which other nodes
+//! can then join.
 //!
 //! ```text
-//! snapshot's files -> incoming/ (verified) -> installed -> entries applied, up to the wanted one -> snapshot there
-//!                                                               └ and in memory only, up to the next recorded digest
-//! last: the log begins behind it { vote, members = this node, an audit record, writes suspended }
+//! snapshot files -> incoming/ (verified) -> installed -> entries applied up to the target -> new snapshot
+//!                                                          └ then in memory only, up to the next recorded digest
+//! finally, a new log follows that snapshot: { vote, members = this node, an audit record, writes suspended }
 //! ```
 //!
-//! This is the code by which a replica receives a snapshot and applies its log; an interrupted restore resumes.
+//! A restore uses the same code as a replica that receives a snapshot and applies its log. An interrupted restore can
+//! be resumed.
 //!
 //! Invariants
 //! * No node starts with the directory while it contains the file [`UNFINISHED_FILE`].
-//! * Entries are applied in order and without a gap, each with a log id that may follow the one before.
-//! * A new cluster has an id of its own: the nodes of the old and the new one refuse each other.
-//! * A new cluster suspends writes before it can book anything.
+//! * Entries are applied in order and without a gap, and each log id must be a valid successor of the previous log id.
+//! * The new cluster has its own id, so the nodes of the old and the new cluster refuse each other.
+//! * The new cluster starts with writes suspended.
 //!
-//! Not here: where the backup is, and which part of it is wanted (`ops/cli/src/recovery/backup`).
+//! Not here: locating the backup, and choosing the point to restore to (`ops/cli/src/recovery/backup`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,8 @@
-//! Secondary indexes of the journal, as an LSM tree (log-structured merge tree) of sorted runs, kept inside RocksDB.
+//! The secondary indexes of the journal (the history of change events), as an LSM tree of sorted runs that is stored
+//! inside RocksDB.
+//!
+//! A run is a sorted list of key-value *pairs*, divided into pages. An account's *slot* is its position in the list of
+//! all accounts. There are five kinds of run:
 //!
 //! | kind        | key                             | value                      |
 //! |-------------|---------------------------------|----------------------------|
@@ -8,19 +12,19 @@
 //! | references  | keyed hash of ledger, reference | event number, or slot      |
 //! | steps       | keyed hash of a step's key      | its legs, or "refused"     |
 //!
-//! Each flush writes one run of each kind; four runs of a level are merged into one of the next, a bounded step after
-//! each flush (`runs/merge.rs`). So there are few runs, and each covers consecutive events: those of an older run
-//! precede those of a newer one.
+//! Each flush writes one run of each kind. Compaction merges four runs of a level into one run of the next level, and
+//! advances by a bounded step after each flush (`runs/merge.rs`). So there are few runs, and each covers a consecutive
+//! range of events, with older runs covering older events.
 //!
-//! Hashes are spread evenly, so each page of a run of ids or of steps, and of its filter, takes an equal range of them.
-//! The row of a hash is then computed, not searched, and the rows of a whole request are read together. Pages of other
-//! kinds are full, and lie under their first pair.
+//! Hashes are uniformly distributed, so each page of a run of ids or steps covers an equal range of hashes. So does
+//! each page of its Bloom filter. A hash's page can therefore be computed without a search, and the pages for a whole
+//! request are read in one batch. Pages of the other kinds are filled completely, and are keyed by their first pair.
 //!
 //! Invariants
-//! * The pairs of a run ascend by key, then value, and are written once.
+//! * The pairs of a run are sorted by key and then by value, and are immutable.
 //! * A hash only narrows the search: the full id is compared before an event is used.
-//! * Clients can't choose ids that share a hash or a block of a filter: the hash has a secret key, which is stored with
-//!   the runs.
+//! * Clients can't choose ids that collide in a hash or in a filter block, because the hash has a secret key, which is
+//!   stored with the runs.
 //! * Memory holds a few bytes per run, and Bloom filters up to a budget (`runs/filter.rs`).
 //!
 //! Not here: what is written into runs (`flush/flusher.rs`), and the lookups (`flushed_state.rs`).

@@ -1,4 +1,8 @@
-//! The layout of a group's state in RocksDB: every column family and key, as one table.
+//! The RocksDB schema of a Raft group's state: every column family and key.
+//!
+//! An account's *slot* is its position in the list of all accounts. An *event* is a record in the journal of balance
+//! changes. A *burnt* id belongs to a failed transfer, and can't be reused. `ledger/src/transaction.rs` defines steps
+//! and legs. `!x` is the bitwise complement of `x`, which sorts in descending order.
 //!
 //! | family     | key (big-endian)                               | value                                                        |
 //! |------------|------------------------------------------------|--------------------------------------------------------------|
@@ -24,12 +28,12 @@
 //! | `rows`     | `w`, author's number u32                       | the author's name                                            |
 //!
 //! Invariants
-//! * Keys of `journal` and `runs` only ever ascend, and a value there is written once. Merged runs have ids in a range
-//!   of their own, behind the others, and are ingested as tables of their own: compaction moves tables, it doesn't
-//!   rewrite them.
-//! * Every value has a version and a checksum ([`crate::codec`]): a flipped bit, and a value under the wrong key, are
-//!   noticed when read.
-//! * A run that the catalogue doesn't list was left by a crash, and is deleted at start-up.
+//! * Keys in `journal` and `runs` are written in ascending order, and their values are immutable. Merged runs have a
+//!   separate, higher range of ids, and are ingested as separate SST files. So RocksDB's compaction only moves files,
+//!   and doesn't rewrite them.
+//! * Every value has a version and a checksum ([`crate::codec`]), so a read detects a flipped bit or a value under the
+//!   wrong key.
+//! * A run that the catalogue doesn't list was left by a crash, and is deleted at startup.
 //!
 //! Not here: what the bytes of a value mean (`state_header.rs`, `journal.rs`, `runs.rs`).
 

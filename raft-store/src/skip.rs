@@ -1,18 +1,20 @@
-//! Finds the entry that stops every replica, and marks its requests as skipped in the log of a stopped node.
+//! Finds a poison log entry, which crashes every replica that applies it, and marks the entry as skipped in a stopped
+//! node's log.
 //!
-//! If an assertion fails while an entry is applied, the process ends: on every replica, and again at each restart. Here
-//! the log is applied in memory, as a start would do it, until an assertion fails. A marked entry is applied without
-//! executing its requests (`StateMachine::apply_skipped`).
+//! If an assertion fails while an entry is applied, the process exits on every replica, and again after each restart.
+//! This module replays the log in memory until an assertion fails, and derives a confirmation code from that entry, the
+//! preceding state and the node id. A marked entry is later applied without executing its requests
+//! (`StateMachine::apply_skipped`).
 //!
 //! ```text
-//! flushed state ─► log applied in memory ─► an assertion fails ─► a code for this entry, state and node
-//! all members' codes agree ─► the entry is replaced in each log: the log id and the requests stay, the kind is another
+//! flushed state ─► replay the log in memory ─► an assertion fails ─► confirmation code
+//! all members' codes match ─► each log's entry is replaced: same log id and requests, but marked as skipped
 //! ```
 //!
 //! Invariants
-//! * Only an entry that this binary can't apply is marked, and only behind a flushed state that lacks it.
-//! * Only requests of clients are skipped: members, cluster version and tokens follow from the other entries.
-//! * An interruption leaves the entry marked, or as it was.
+//! * An entry is marked only if this binary can't apply it, and only if the flushed state doesn't include it.
+//! * Only clients' requests are skipped. Membership, cluster version and tokens are changed by other kinds of entry.
+//! * An interruption leaves the entry either marked or unchanged.
 //!
 //! Not here: comparing the members' codes (`ops/cli/src/recovery/skip_entry.rs`).
 

@@ -1,4 +1,5 @@
-//! Snapshots: builds, keeps and removes checkpoints of the state, which are sent to nodes that are too far behind.
+//! Builds, retains and removes Raft snapshots. A snapshot is a RocksDB checkpoint of the state with a manifest, and is
+//! sent to nodes that are too far behind for the log.
 //!
 //! ```text
 //! build     flush -> checkpoint (hard links) -> read its header -> checksum and verify new files -> manifest -> rename
@@ -8,13 +9,14 @@
 //!
 //! Invariants
 //! * The manifest's log id, membership and digest are read back from the checkpoint, not taken from memory.
-//! * A directory under `snapshots/` with a manifest is complete and durable; it was renamed there as the last step.
-//! * Building a snapshot costs as much as is new: files that the one before has keep their checksums.
-//! * A table's contents are verified when it gets its checksum. A failure marks the state as damaged, and no snapshot
-//!   of such a state is sent.
-//! * The newest is kept, and an older one only while it has a reader.
+//! * A directory under `snapshots/` with a manifest is complete and durable, because renaming it there is the last
+//!   step.
+//! * Building a snapshot is incremental: files that the previous snapshot has keep their checksums.
+//! * An SST file's contents are verified when its checksum is first computed. A failure marks the state as damaged, and
+//!   no snapshot of a damaged state is sent.
+//! * The newest snapshot is kept. An older snapshot is kept only while it has a reader.
 //!
-//! Not here: when to build one (`node`), and sending it (`node/src/peers`).
+//! Not here: when to build a snapshot (`node`), and sending it (`node/src/peers`).
 
 pub mod install;
 pub mod receive;

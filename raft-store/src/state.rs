@@ -1,11 +1,11 @@
-//! The replica's state under its lock: the in-memory `Books` and the flushed state beneath them, always of one log
-//! index.
+//! The replica's state behind one read-write lock: the ledger's in-memory data (`Books`), and the view of the on-disk
+//! state as of the last flush. Together they always represent one log index.
 //!
 //! Invariants
-//! * Only the state machine's task changes anything; so what it looked up before a decision still holds at the
-//!   decision.
-//! * Books and flushed state are replaced together: no reader sees an event in both, or in neither.
-//! * The write lock is held to decide an entry or to seal the write buffers, never during disk I/O.
+//! * Only the state machine's task modifies the state. So the records that it loads for an entry are still current when
+//!   it executes the entry.
+//! * The two parts are updated together after a flush, so a reader sees each change event in exactly one of them.
+//! * The write lock is held to execute an entry or to hand the write buffers to a flush, never during disk I/O.
 //!
 //! Not here: applying entries (`state_machine.rs`), and queries (`reader.rs`).
 

@@ -1,16 +1,18 @@
-//! Applies committed entries to the state: loads what they need from disk, runs the ledger's rules, and replies.
+//! Raft's state machine: applies each committed entry by loading the records that it needs from disk, running the
+//! ledger's rules, and replying.
 //!
 //! ```text
-//! entry -> decode -> what does memory lack? -> (Apply lane: the disk) -> write lock { load, decide, unload }
+//! entry -> decode -> find records that aren't in memory -> read them from disk -> write lock { load, execute, unload }
 //!       -> replies -> a flush, if one is due (flush.rs)
 //! ```
 //!
 //! Invariants
-//! * The effect of an entry follows from it and the entries before: no clock, no randomness, nothing of this machine.
-//!   Time is the entry's, made to ascend.
-//! * A request whose author is suspended at its place in the log isn't executed, whichever node has let it through.
-//! * Every responder is called, after its entry was applied.
-//! * An entry that this binary can't read, and any error of the disk, stops the replica.
+//! * Applying is deterministic: an entry's effect depends only on that entry and the earlier ones, never on a clock,
+//!   randomness or the machine. Time comes from the entry's timestamp, which is adjusted so that it always increases.
+//! * A request isn't executed if its caller is suspended at that point in the log, regardless of which node admitted
+//!   it.
+//! * Every responder is called, and only after its entry was applied.
+//! * An entry that this binary can't decode stops the replica, and so does any disk error.
 //!
 //! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`).
 

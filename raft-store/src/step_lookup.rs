@@ -1,4 +1,8 @@
-//! Loads what the rules need to decide the steps of an entry, and counts what that costs.
+//! Prefetches the stored records that are needed to execute the transaction steps in a log entry, and computes the cost
+//! of those lookups.
+//!
+//! Each step of a transaction is stored under a key, with its transfers (*legs*). The table shows what a new step (row)
+//! needs from each key of its transaction (column). "Sums" are the amounts that were already refunded.
 //!
 //! | step            | own key   | payment or hold | capture        | void      |
 //! |-----------------|-----------|-----------------|----------------|-----------|
@@ -6,12 +10,12 @@
 //! | capture or void | first leg | legs            | first leg      | first leg |
 //! | refund          | first leg | legs and sums   | legs and sums  | first leg |
 //!
-//! A key without legs yields its latest refusal. A key is left out if memory has its record, or if the filters rule it
-//! out, so a new payment reads no disk. A group of linked steps also needs its own key.
+//! For a key without legs, the latest refusal is loaded. A key is skipped if its record is in memory, or if the Bloom
+//! filters exclude it, so a new payment needs no disk read. A group of linked steps also needs the group's own key.
 //!
 //! Invariants
-//! * All keys of an entry are read together, and each of them once.
-//! * Only a step that counts as 64 transfers in its entry has all legs of another step loaded.
+//! * All keys of an entry are read in one batch, and each key is read once.
+//! * All legs of another step are loaded only for a step that counts as 64 transfers towards its entry's size.
 //!
 //! Not here: how a key is found (`flushed_state/steps.rs`).
 

@@ -1,4 +1,5 @@
-//! Supports tests of a store with the log's test doubles, and with an exit that skips the destructors of C++.
+//! Test support: re-exports the log's test doubles, and lets a test process exit without running RocksDB's C++
+//! destructors.
 
 pub use jangbu_raft_log::testing::*;
 

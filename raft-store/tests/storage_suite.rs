@@ -1,6 +1,6 @@
 //! Runs openraft's own storage test suite on the log and on both engines of the state.
 //!
-//! It tests what openraft relies on. What it leaves out (durability, order, damage) is in
+//! The suite tests the behaviour that openraft relies on. Durability, write ordering and corruption are tested in
 //! `raft-store/log/tests/log_crash_points.rs` and `tests/state/`.
 
 use std::sync::Arc;

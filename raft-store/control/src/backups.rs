@@ -1,4 +1,5 @@
-//! What the audit notes say about backups: how far the newest one reaches, and which continuous backups are monitored.
+//! Tracks the progress of backups, as reported in the audit trail: the log index that the newest backup covers, and
+//! which continuous backups are monitored.
 
 use jangbu_proto::cluster::v1::{MonitoredBackup, Note};
 

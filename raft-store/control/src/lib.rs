@@ -1,21 +1,21 @@
-//! The replicated control state of a cluster: its version, the API tokens, the quotas, what is suspended, and the
-//! audit trail. Pure rules, without I/O.
+//! The cluster's administrative state machine: the cluster version, API tokens, quotas, suspensions and the audit
+//! trail. It is replicated through the Raft log, and does no I/O.
 //!
 //! ```text
-//! entry `admin` -> apply -> change, and one more record of the audit trail -> reply: that record
+//! admin log entry -> apply -> change the state, and append an audit record -> reply with that record
 //! ```
 //!
 //! Invariants
-//! * The effect of a command follows from it and the commands before; so every replica has the same audit trail.
-//! * Each audit record carries the hash of the one before (`proto::audit_chain`).
-//! * The texts of refusals are under that hash, so they are part of the format: nodes of two binary versions must write
-//!   the same.
-//! * The version only rises. A command of a version that this binary doesn't know stops the replica.
-//! * Every command of a suspended identity is refused, whichever node has let it through.
-//! * A tenant (an admin of some ledgers) and the admins that descend from it share one limit of tokens.
-//! * Memory holds the tokens, the quotas and the records since the last flush; the audit trail itself is on disk.
+//! * A command's effect depends only on that command and the earlier ones, so every replica has the same audit trail.
+//! * Each audit record includes the hash of the previous record (`proto::audit_chain`).
+//! * That hash covers the messages of refusals, so they are part of the format. All binary versions must produce
+//!   identical messages.
+//! * The cluster version never decreases. A command for a version that this binary doesn't support stops the replica.
+//! * Every command from a suspended identity is refused, regardless of which node admitted it.
+//! * An admin of only some ledgers (a *tenant*) shares one token limit with all admins that descend from it.
+//! * Memory holds the tokens, the quotas and the audit records since the last flush. Older records are only on disk.
 //!
-//! Not here: who may send a command (`node`), and the rules of money (`ledger`).
+//! Not here: who may send a command (`node`), and the accounting rules (`ledger`).
 
 mod backups;
 mod quotas;

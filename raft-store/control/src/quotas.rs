@@ -1,9 +1,10 @@
-//! Quotas: the maximums of what clients can make every replica hold in memory, in all and per ledger.
+//! The quota settings, which limit how many records clients can make each replica keep in memory, in total and per
+//! ledger.
 //!
-//! Only the quotas that an operator has set are stored; the others have defaults.
+//! Only the quotas that an operator has set are stored. The others have defaults.
 //!
-//! Not here: the usage (`ledger/src/usage.rs`), and what is refused beyond a quota (`node/src/group/quotas.rs`).
-//! Applying an entry never reads a quota.
+//! Not here: the current usage (`ledger/src/usage.rs`), and enforcement (`node/src/group/quotas.rs`). Quotas are
+//! checked before a request is proposed, never when an entry is applied.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The operator's switch that suspends the ledger writes of the whole cluster, or all calls of single identities.
+//! The operator's kill switch, which suspends either all ledger writes in the cluster, or all calls by specific
+//! identities.
 //!
 //! Invariants
 //! * A suspended identity can't write, even if it is also listed as an allowed writer.

@@ -1,17 +1,14 @@
-//! Runs blocking work, disk I/O above all, on threads of its own, away from the async ones.
+//! Runs blocking work, mainly disk I/O, on dedicated threads outside the async runtime.
 //!
-//! Each [`Lane`] is a queue for one class of work. [`Lanes`] gives each lane a thread, so that a log write is one hop
-//! away and never waits behind a snapshot. The simulator runs the same work inline after a simulated delay, because its
-//! disk is bound to the host's thread.
+//! A [`Lane`] is a queue for one class of work. [`Lanes`] gives each lane its own thread, so that a log write never
+//! waits behind a snapshot. The simulator instead runs the work inline after a simulated delay, because its disk is
+//! bound to the simulated host's thread.
 //!
 //! Invariants
-//! * Work is queued when `run` is called, and is done even if its future is dropped.
-//! * A lane does its work in the order in which it was queued, one piece at a time; only [`Lane::Read`] is a pool
-//!   without order.
-//! * A panic in a lane ends the process: half-done disk work can't be trusted. [`Lane::Read`] changes nothing and runs
-//!   clients' queries, so its panic is passed on to the task that waits for the work.
-//!
-//! Not here: what the work is.
+//! * Work is queued when `run` is called, and runs even if its future is dropped.
+//! * A lane runs one job at a time, in FIFO order. The exception is [`Lane::Read`], which is an unordered thread pool.
+//! * A panic in a lane terminates the process, because partly completed disk work can't be trusted. [`Lane::Read`] only
+//!   runs clients' read-only queries, so its panics propagate to the waiting task instead.
 
 use std::{
     collections::VecDeque,

@@ -1,10 +1,11 @@
-//! Errors that stop a replica ([`StoreError`]), and the latch that holds the first of them ([`Fatal`]). Clients never
-//! see one.
+//! Fatal storage errors ([`StoreError`]), and the latch that keeps the first such error ([`Fatal`]). These errors stop
+//! the replica, and are never returned to clients.
 //!
-//! Each error says what happened, where, and what the operator can do. None may be retried: a replica that can't trust
-//! its disk stops, and returns by a restart or a snapshot.
+//! Each error says what happened, where, and what the operator can do. The failed operation must not be retried: a
+//! replica that can't trust its disk stops, and recovers through a restart or a snapshot.
 //!
-//! Not here: refusals (`ledger`'s statuses), and failures of the cluster (`node`'s `NodeError`).
+//! Not here: refusals by the accounting rules (`ledger`'s statuses), and failures of the cluster (`node`'s
+//! `NodeError`).
 
 use std::{io, path::PathBuf, sync::Arc};
 

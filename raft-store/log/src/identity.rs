@@ -1,4 +1,5 @@
-//! The identity of a data directory: which node, which cluster, and the lock that keeps other processes out.
+//! The identity file, which ties a data directory to one node and one cluster, and the lock file, which keeps other
+//! processes out of the directory.
 //!
 //! ```text
 //! <data_dir>/lock        held while a node runs
@@ -7,17 +8,18 @@
 //!                          the data of the status, predecessor ids [[u8; 16]], checksum u32 }
 //! ```
 //!
-//! The incarnation is drawn once, when the directory is initialized: a node that was wiped returns with another one,
-//! and the cluster refuses it under its old id. The identity is written last at the very first start, so where it
-//! exists, log and state were created before, and their absence is a loss.
+//! The *incarnation* is a random id that is generated when the directory is initialized. A node whose directory was
+//! wiped gets a new incarnation, so the cluster can refuse it under its old node id.
 //!
-//! A log is only used once the identity exists. So a missing identity next to a log with records is a loss too.
+//! At the first start, the identity is written after the log and the state are created, and before the log is used. So
+//! data has been lost if the identity exists without a log or a state, or if a log has records but no identity.
 //!
-//! The identity records the fingerprint of the log that was created with this incarnation. Recovery refuses segments
-//! and an anchor with another fingerprint, because another node's log is missing what this node has acknowledged.
+//! The identity also records the fingerprint of the log that was created with it. Log recovery rejects files with
+//! another fingerprint, because another node's log may be missing entries that this node has acknowledged.
 //!
 //! Invariants
-//! * A directory keeps its node id and its incarnation permanently. Only a recovery changes its cluster.
+//! * A directory's node id and incarnation never change. Its cluster changes only in a disaster recovery
+//!   (`jangbu recover`), which creates a new cluster that *supersedes* the old cluster.
 //! * A directory that was superseded, or whose recovery has begun, never becomes active in its old cluster again.
 //! * Two processes never have the same directory open.
 //!

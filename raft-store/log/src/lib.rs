@@ -1,5 +1,5 @@
-//! The replicated log on disk, and what all storage shares: the data directory's layout and identity, manifests, and
-//! access to disk and threads. Builds without RocksDB.
+//! The on-disk Raft log, and the foundations of all storage code: the data directory's layout and identity, snapshot
+//! manifests, and the interfaces to the disk and to I/O threads. This crate builds without RocksDB.
 //!
 //! ```text
 //! openraft ── LogStore (log_store.rs) ── log/       one ordered stream of records, in segment files
@@ -8,10 +8,10 @@
 //! ```
 //!
 //! Invariants
-//! * What this replica can't trust stops it ([`Fatal`]).
+//! * The replica stops if it can't trust its storage ([`Fatal`]).
 //!
-//! Not here: the state that applying the log gives, its snapshots (`raft-store`), connections between replicas
-//! (`node`), what lies in the bytes of an entry (`proto`).
+//! Not here: the state machine and its snapshots (`raft-store`), connections between replicas (`node`), and the
+//! encoding of an entry (`proto`).
 
 pub mod log;
 pub mod log_store;

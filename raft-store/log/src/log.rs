@@ -1,4 +1,5 @@
-//! The replicated log on disk: one ordered stream of records per group, divided into segment files.
+//! The on-disk Raft log: a write-ahead log with group commit. Each Raft group has one ordered stream of records, which
+//! is divided into segment files.
 //!
 //! ```text
 //! append, save_vote, …  ->  queue  ->  Log lane: write all that is queued, one fdatasync, then the callbacks in order
@@ -7,27 +8,28 @@
 //! index + cache (memory)              000000000007.segment   spare-000000000003
 //! ```
 //!
-//! A position is a byte's offset in the stream since its beginning; it never restarts, however often files are reused.
-//! A record gets its position when it is queued, so the order of the queue is the order on disk.
+//! The *Log lane* is the thread that writes the log (`blocking.rs`). A *position* is a byte offset from the beginning
+//! of the stream, and keeps increasing when files are reused. A record gets its position when it is queued, so records
+//! reach the disk in queue order.
 //!
 //! ```text
 //! record.rs     format of one record: header, checksums
 //! segment.rs    segment files: names, creation, reuse
-//! index.rs      where each entry lies, and which leader proposed it
+//! index.rs      the position of each entry, and which leader proposed it
 //! cache.rs      the newest entries, in memory
 //! writer.rs     the queue, group commit, the next segment, reclaiming purged ones
 //! anchor.rs     the file that records the log's durable end
 //! lost_files.rs detects files that were deleted while they are open, and copies them back
 //! scrub.rs      verifies stored entries in the background
-//! recovery.rs   reads the files at start-up: what is kept, cut off or refused as damage
+//! recovery.rs   reads the files at startup: truncates a torn tail, and detects corruption
 //! sync_times.rs histogram of sync durations
 //! ```
 //!
 //! Invariants
-//! * Votes and entries share one stream: what was saved later never survives a crash that loses what was saved earlier.
-//! * Nothing is acknowledged before the sync that covers it, and acknowledgements follow the order of the stream.
-//! * An entry leaves the cache only after it was written to the disk.
-//! * A failed write or sync is never retried: the store has failed from then on (`error.rs`).
+//! * Votes and entries share one stream, so after a crash a later record never survives without the earlier records.
+//! * A record is acknowledged only after it is synced, and acknowledgements follow the order of the stream.
+//! * An entry is evicted from the cache only after it was written to disk.
+//! * A failed write or sync is never retried. The store fails permanently (`error.rs`).
 //!
 //! Not here: openraft's storage traits (`log_store.rs`).
 

@@ -1,15 +1,16 @@
-//! Persists Raft's vote and entries: openraft's log storage, on the segmented log (`log/`).
+//! Implements openraft's log storage traits on the segmented log (`log/`), to persist Raft's vote and entries.
 //!
-//! A [`LogStore`] is cheap to clone: the Raft core, each replication stream and the applying task hold the same log.
+//! A [`LogStore`] is cheap to clone. The Raft core, each replication stream and the state machine's task share one log.
 //!
 //! Invariants
 //! * `append` returns when the entries can be read; its callback fires when they are durable, in order.
-//! * `save_vote` returns when the vote is durable. Truncating and purging return at once: they are in the stream before
-//!   anything that could contradict them.
+//! * `save_vote` returns when the vote is durable. Truncating and purging return without waiting for a sync, which is
+//!   safe because their records precede any record that depends on them.
 //! * Reading never delays writing.
-//! * A read for replication or applying begins with the entry requested, or returns none: a purge leaves no hole in it.
+//! * A read for replication or for the state machine either starts at the requested entry or returns nothing. A
+//!   concurrent purge never causes a gap in the result.
 //!
-//! Not here: bytes on disk (`log/`), what an entry does (`raft-store/src/state_machine.rs`).
+//! Not here: the on-disk format (`log/`), and applying entries (`raft-store/src/state_machine.rs`).
 
 use std::{
     fmt::Debug,

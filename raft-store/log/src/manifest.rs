@@ -1,12 +1,12 @@
-//! The manifest of a snapshot: its place in the log, its cluster, and its files with their checksums.
+//! The manifest of a snapshot, which lists the snapshot's last log id, its cluster, and its files with their checksums.
 //!
 //! A manifest is stored as one line of JSON, followed by a line with the checksum of that JSON.
 //!
 //! Invariants
-//! * It is written last: a directory with a manifest is complete.
-//! * Its contents are used only after its own checksum was right.
+//! * The manifest is written last, so a directory with a manifest is complete.
+//! * A manifest is used only after its own checksum is verified.
 //!
-//! Not here: the files that it names (`raft-store/src/snapshot.rs`).
+//! Not here: the snapshot's files (`raft-store/src/snapshot.rs`).
 
 use bytes::Bytes;
 use jangbu_control::{VERSION_MAX, VERSION_MIN};

@@ -1,15 +1,15 @@
-//! Distinguishes the panics that end the process from those that end one call.
+//! Distinguishes panics that must terminate the process from panics that fail only one call.
 //!
-//! Work is *critical* if the replica can't go on without it: the tasks of Raft and of the state machine (`runtime.rs`),
-//! the lanes that write (`blocking.rs`), a node's background tasks. The panic hook of `jangbud` asks [`is_critical`],
-//! and ends the process before anything is unwound. Any other panic unwinds to the end of its task, which is one call
-//! or one connection.
+//! Work is marked as *critical* if the replica can't continue without it: the tasks of Raft and of the state machine
+//! (`runtime.rs`), the threads that write to disk (`blocking.rs`), and a node's background tasks. If [`is_critical`]
+//! returns true, the panic hook of `jangbud` exits the process before unwinding. Any other panic unwinds only its own
+//! task, which serves one call or one connection.
 //!
-//! Without that hook the mark has no effect, so `skip-entry` and the simulator handle panics in their own ways.
+//! Without that hook the mark has no effect, so `skip-entry` and the simulator can handle panics differently.
 //!
 //! Invariants
 //! * The mark isn't inherited: a task that critical work spawns for a call or a connection is not critical.
-//! * A call that panics under a shared lock poisons it, and the next use of the lock is a critical panic
+//! * A call that panics while holding a shared lock poisons the lock, and the next use of that lock is a critical panic
 //!   ([`poisoned`]).
 
 use std::sync::PoisonError;

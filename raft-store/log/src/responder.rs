@@ -1,12 +1,14 @@
-//! Reports when an entry is committed and applied, to an observer on Raft's own path; used for tracing single requests.
+//! An openraft responder that notifies an observer when an entry is committed and when it is applied. It is used to
+//! trace individual requests.
 //!
 //! ```text
 //! client_write_ff ─► log, quorum ─► committed ─► state machine ─► applied ─► the proposer gets the result
 //! ```
 //!
-//! The proposer sees the result only when its task is scheduled; the observer is called at once.
+//! The observer is called synchronously, so it sees the exact times. The proposer sees the result only when its task is
+//! next scheduled.
 //!
-//! Not here: entries without an observer, which are nearly all; they use openraft's `client_write`.
+//! Not here: untraced entries, which are the vast majority, and use openraft's `client_write`.
 
 use std::sync::Arc;
 

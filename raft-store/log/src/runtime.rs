@@ -1,14 +1,14 @@
 //! The async runtime that openraft runs on: tokio, with a seedable random number generator.
 //!
-//! openraft draws its election timeouts from `thread_rng`. Production seeds each draw from the operating system; a
-//! simulated run calls [`set_thread_seed`] first, and then draws the same numbers each time. The seed is thread-local
-//! rather than task-local, because openraft also draws from tasks that hyper has spawned, which no task-local reaches.
+//! openraft takes its random election timeouts from `thread_rng`. In production, the operating system seeds each value.
+//! A simulation first calls [`set_thread_seed`], which makes the values reproducible. The seed is thread-local rather
+//! than task-local, because openraft also generates random numbers in tasks that hyper has spawned.
 //!
 //! Invariants
-//! * There is one runtime type, so the code that was simulated is the code that ships.
-//! * Every task of openraft is critical, that of the state machine included: its panic ends the process (`panics.rs`).
+//! * Production and the simulator use the same runtime type, and so run the same code.
+//! * A panic in any openraft task, including the state machine's task, terminates the process (`panics.rs`).
 //!
-//! Not here: our own jitter and ids, which come from the node's `Entropy`.
+//! Not here: Jangbu's own jitter and random ids, which come from the node's `Entropy`.
 
 use std::{cell::Cell, future::Future, time::Duration};
 

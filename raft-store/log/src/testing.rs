@@ -1,7 +1,7 @@
-//! Test doubles for a store's disk and threads: a disk that crashes at a chosen operation, and lanes that work step by
-//! step.
+//! Test doubles for the disk and the I/O threads: a disk that crashes at a chosen operation, and work queues that a
+//! test runs step by step.
 //!
-//! Public because the tests of the state, the simulator and the fuzzer use them too. The product doesn't.
+//! The module is public because the state's tests, the simulator and the fuzzer use it too. Production code doesn't.
 
 mod crash_vfs;
 mod hostile_bodies;

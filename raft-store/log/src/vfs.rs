@@ -1,15 +1,15 @@
 //! The file system interface: every file that must survive a crash is accessed through it.
 //!
-//! [`StdVfs`] is the real file system. The simulator implements the same trait with one that tears writes, forgets what
-//! was not synced and fails on purpose, so the code that money rests on runs unchanged in both.
+//! [`StdVfs`] is the real file system. The simulator implements the same trait with a file system that tears writes,
+//! loses unsynced data and injects errors. So the storage code runs unchanged in production and in simulations.
 //!
 //! Invariants
-//! * What `sync_data` has covered survives a crash; what it has not may survive whole, torn, or not at all.
-//! * A name (create, rename, remove) survives only once its directory was synced with `sync_dir`.
-//! * Dropping a value syncs nothing: a simulated crash runs destructors too, and must not make anything durable.
+//! * Data survives a crash once `sync_data` has returned. Unsynced data may be kept, torn or lost.
+//! * Creating, renaming or removing a file is durable only after its directory is synced with `sync_dir`.
+//! * Destructors never sync. A simulated crash runs destructors, and must not make anything durable.
 //!
-//! Not here: when to sync (`log/writer.rs`, `raft-store/src/snapshot.rs`), and RocksDB, which brings its own file
-//! system.
+//! Not here: when to sync (`log/writer.rs`, `raft-store/src/snapshot.rs`), and RocksDB, which accesses its files
+//! directly.
 
 mod direct;
 

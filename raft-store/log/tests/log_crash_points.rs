@@ -1,11 +1,11 @@
-//! Crashes the log at every operation on its disk, with every way in which unsynced data may be lost, and recovers it.
+//! Crash tests of the log: crashes at every disk operation, with every way of losing unsynced data, and then recovers.
 //!
-//! The workload appends entries of many sizes, saves votes, truncates, purges, rolls and reuses segments; the lanes
-//! work in bursts, so that several writes wait for one sync. It is the same each time: operation k of one run is
-//! operation k of all.
+//! The workload appends entries of many sizes, saves votes, truncates, purges, and rolls over and reuses segments. I/O
+//! runs in bursts, so that several writes wait for one sync. The workload is deterministic, so operation k is the same
+//! in every run.
 //!
-//! After each crash the log must be the result of a prefix of the operations, and the prefix must include every
-//! acknowledged one. Then it continues, crashes again, and the same must hold again.
+//! After each crash, the log must reflect a prefix of the operations that includes every acknowledged operation. The
+//! test then continues, crashes a second time, and repeats the check.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,5 @@
-//! Damages the files of a log, and checks what a start refuses, what it tolerates, and what scrubbing finds.
+//! Corrupts the files of a log, and checks which damage recovery rejects, which it tolerates, and which scrubbing
+//! finds.
 
 use std::{
     collections::BTreeMap,

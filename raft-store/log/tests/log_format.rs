@@ -1,7 +1,8 @@
-//! Fixtures of the log's format: old files open, and the same calls write the same bytes.
+//! Compatibility tests of the log's on-disk format: stored fixtures still open, and the same calls write the same
+//! bytes.
 //!
-//! `fixtures/log-v3` was written by version 3 of the format. As long as that is the version, the same
-//! calls must write the same bytes: an unintended change shows here.
+//! `fixtures/log-v3` was written in version 3 of the format. While that version is current, any unintended change of
+//! the format fails these tests.
 //!
 //! A new version gets a directory of its own, written by
 //! `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-log --test log_format`.

@@ -1,6 +1,6 @@
-//! The log on real files and real threads: written, read and purged at the same time.
+//! Stress test of the log on real files and threads, with concurrent writes, reads and purges.
 //!
-//! Segments and cache are small, so that readers go to the disk, segments are reused behind them, and the writer rolls.
+//! The segments and the cache are small, so that readers use the disk while the writer rolls over and reuses segments.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! Copies a deleted file back from a descriptor that RocksDB still holds.
+//! Restores a deleted file by copying it from a descriptor that RocksDB still has open.
 //!
-//! RocksDB doesn't expose its descriptors, so they are looked up under `/proc`. Other systems than Linux find none.
+//! RocksDB doesn't expose its descriptors, so they are looked up under `/proc`. This works only on Linux.
 
 use std::{
     fs::{self, File},

@@ -1,15 +1,15 @@
-//! The in-memory engine, for simulations: the flushed rows, and the changes since.
+//! An in-memory key-value engine for simulations, which keeps flushed rows and unflushed changes separately.
 //!
-//! A crash is a drop: the factory keeps only the flushed rows. A checkpoint is written through the [`Vfs`], so that a
-//! simulated disk can lose or tear it. Like a checkpoint of RocksDB, it has an immutable `.sst` file, which an
-//! installation links, and a `MANIFEST` that names that file, which an installation copies.
+//! Dropping the engine simulates a crash: its factory keeps only the flushed rows. A checkpoint is written through the
+//! [`Vfs`], so that a simulated disk can lose or tear it. Like a RocksDB checkpoint, it consists of an immutable `.sst`
+//! file and a `MANIFEST` that lists that file. Installing a snapshot hard-links the former and copies the latter.
 //!
 //! Invariants
-//! * A state that began as a checkpoint opens only while the checkpoint's files are intact. Later flushes stay in
-//!   memory, and survive every crash.
+//! * A state that was installed from a checkpoint opens only while the checkpoint's files are intact. Later flushes are
+//!   kept in memory, and survive every simulated crash.
 //!
-//! Not here: speed. A flush moves rows from one tree to another, which is good enough for the thousands of rows of a
-//! simulation.
+//! The engine isn't optimized. A flush moves rows from one tree to another, which is fast enough for the thousands of
+//! rows in a simulation.
 
 use std::{
     collections::BTreeMap,

@@ -1,10 +1,11 @@
-//! The RocksDB engine and its options. Its write-ahead log is off: the Raft log restores what wasn't flushed.
+//! The RocksDB engine and its options. RocksDB's write-ahead log is disabled, because unflushed changes are replayed
+//! from the Raft log.
 //!
-//! Every option here either keeps an invariant of [`super::Engine`] (atomic flush, no flush on close), bounds memory,
-//! or keeps RocksDB from work that this layout doesn't need: rows arrive rarely, large and in ascending order, from one
-//! thread.
+//! Each option has one of three purposes: to keep an invariant of [`super::Engine`] (atomic flush, no flush on close),
+//! to bound memory, or to avoid work that this workload doesn't need. Writes are infrequent and large, have ascending
+//! keys, and come from one thread.
 //!
-//! Not here: what is written (`flush.rs`), and when.
+//! Not here: what is written, and when (`flush.rs`).
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,5 @@
-//! Writes what one flush gathered: journal pages, index runs, account pages and rows, in one atomic batch.
+//! Performs one flush: writes the buffered changes as journal pages, index runs, account pages and other rows, in one
+//! atomic batch.
 //!
 //! Not here: when to flush, and what goes into it (`flush.rs`).
 

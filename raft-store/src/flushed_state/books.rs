@@ -1,4 +1,5 @@
-//! Restores the books from the flushed state, which is most of a restart with millions of accounts.
+//! Rebuilds the ledger's in-memory state (`Books`) from disk, using several threads. With millions of accounts, this
+//! takes most of a restart's time.
 //!
 //! ```text
 //! read a part of the account pages ─┬─► roll the balances forward through the journal ─┬─► Books
@@ -6,9 +7,9 @@
 //! ```
 //!
 //! Invariants
-//! * The threads only read the engine, share nothing that changes, and end before the call does: the result doesn't
-//!   depend on their timing.
-//! * Up to [`ACCOUNTS_PER_STRIPE`] accounts, as in every simulation, no thread is started.
+//! * The threads only read from the engine, share no mutable data, and are joined before the call returns. So the
+//!   result doesn't depend on their timing.
+//! * No thread is started for [`ACCOUNTS_PER_STRIPE`] accounts or fewer, which includes every simulation.
 //!
 //! Not here: which pages a flush writes (`accounts.rs`).
 

@@ -1,8 +1,11 @@
-//! Finds what transfer ids were used for, all those of a request together.
+//! Looks up all transfer ids of a request in the on-disk index, as one batch.
+//!
+//! An id is unused, belongs to a stored transfer, or is *burnt*: a transfer failed with it, and it can't be used again.
+//! The index consists of sorted runs with Bloom filters (`runs.rs`).
 //!
 //! ```text
-//! memory   bounds of each run -> its filter                                             -> suspects
-//! disk     the rest of each filter -> pages of ids -> pages of the journal, burnt rows  -> what was found
+//! memory   id range of each run -> its cached filter pages                             -> candidates
+//! disk     the other filter pages -> index pages -> journal pages, rows of burnt ids   -> results
 //! ```
 //!
 //! Invariants

@@ -1,12 +1,13 @@
 //! Caches the newest pending transfers that were open at the last flush.
 //!
-//! Nearly every one of them is posted or voided soon. From the disk that takes a page of the ids, one of the journal
-//! and one of each run of resolutions, on every replica, while no other entry is applied.
+//! Nearly all of these transfers are posted or voided soon. Without the cache, that would read a page of the id index,
+//! a page of the journal, and a page of each run of the index of resolved transfers. Every replica would do those
+//! reads, and could apply no other entry meanwhile.
 //!
 //! Invariants
-//! * It answers what the disk would, or nothing. It is empty after a start.
-//! * It returns all legs of a hold, or none. They are resolved together, and a hold is found by its first leg, which
-//!   is the first to be dropped when the cache is full.
+//! * A lookup either misses, or returns the same result as the disk would. The cache is empty after a restart.
+//! * A lookup returns either all transfers (*legs*) of a transaction's hold, or none. The legs are resolved together. A
+//!   hold is found by its first leg, which is also the first leg to be evicted.
 
 use jangbu_ledger::{EventKind, EventNumber, HashKey, IdHash, LegRange, Sealed, StepKey, Transfer, TransferId};
 

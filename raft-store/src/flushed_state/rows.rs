@@ -1,13 +1,15 @@
-//! Writes and reads the sparse tables beside the accounts and the journal: overdraft limits, accounts' text, sums of
-//! refunds, closed periods, authors.
+//! Writes and reads the state's auxiliary tables: overdraft limits, the text of accounts, refunded sums, closed
+//! accounting periods, and the names of callers (*authors*).
 //!
 //! Invariants
-//! * Rows of text, refunds and authors are written once, and a reader ignores those of later flushes. The rows of
-//!   limits and of closed periods are overwritten, as pages of accounts are: they are read only while no flush runs.
-//! * A leg's row of its refunded sum is a copy of its newest refund's row, so that one seek finds all sums of a step,
-//!   however many refunds it has had. The copy is overwritten. A reader that finds it too new reads the refund's row.
+//! * Rows of text, refunds and authors are immutable, and a reader ignores rows from flushes later than its own view.
+//! * Rows of limits and of closed periods are overwritten, like account pages, so they are read only while no flush
+//!   runs.
+//! * Each refunded transfer of a transaction step also has a copy of its newest refund's row. So one seek finds all
+//!   refunded sums of a step, however many refunds there were. The copy is overwritten by each refund, and a reader
+//!   that finds it newer than its own view reads the refund's row instead.
 //!
-//! Not here: their keys (`schema.rs`), and the same tables since the last flush (`ledger`'s Books).
+//! Not here: the keys of these tables (`schema.rs`), and their changes since the last flush (`ledger`'s Books).
 
 use std::ops::Range;
 

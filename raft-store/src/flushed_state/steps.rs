@@ -1,4 +1,6 @@
-//! Writes and finds what the keys of steps have on disk: the legs of a step, or its refusals.
+//! The on-disk index of transaction steps: maps a step's key to its transfers (*legs*), or to its stored refusals.
+//!
+//! The index consists of sorted runs with Bloom filters (`runs.rs`).
 //!
 //! ```text
 //! key -> filter of each run of steps -> a page of the run ─┬─► the place of the legs -> pages of the journal
@@ -6,10 +8,11 @@
 //! ```
 //!
 //! Invariants
-//! * A key has at most two pairs in all runs: one for its first refusal, and one for its legs. So no number of attempts
-//!   can overfill a page.
-//! * Legs take precedence over refusals, which are all older.
-//! * A refusal's row is written once. It has the log index of its flush, so a reader ignores the rows of later flushes.
+//! * A key has at most two index entries across all runs: one for its first refusal, and one for its legs. So repeated
+//!   attempts can't overfill a page.
+//! * Legs take precedence over refusals, which are always older.
+//! * A refusal's row is immutable. It includes the log index of its flush, so a reader can ignore rows of later
+//!   flushes.
 //! * A call reads each page at most once.
 //! * A hash only narrows the search: the key is compared in full.
 //!

@@ -1,8 +1,8 @@
-//! Finds accounts and transfers by their reference, through the index.
+//! Finds accounts and transfers by their `reference`, a text that the client chooses, using a hash index.
 //!
 //! Invariants
-//! * A hash only narrows the search: each record is compared with the whole filter.
-//! * The work of one step is bounded, however many records share a reference.
+//! * A hash only narrows the search: each candidate record is compared with the whole filter.
+//! * Each step of a search does a bounded amount of work, however many records share a reference.
 
 use std::ops::Range;
 

@@ -1,8 +1,9 @@
-//! Scans the journal for transfers and change events that match a filter.
+//! Scans the journal (the history of balance changes) for transfers and change events that match a filter.
 //!
 //! Invariants
-//! * A page of change events ends between two linked chains, unless its first chain has more text than a page holds.
-//!   The legs of a step are a chain, and so are the expiries of the legs of one hold.
+//! * A page of results never splits a chain of linked change events, unless the first chain alone has more text than
+//!   fits into a page. The transfers of one transaction step count as a chain, and so do the expiries of one hold's
+//!   transfers.
 
 use jangbu_ledger::{
     Amount, Author, ChangeEventsFilter, Cursor, EventNumber, EventsStart, JournalEvent, QueryFilter, Side, Transfer,

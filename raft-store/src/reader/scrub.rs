@@ -1,12 +1,15 @@
-//! Verifies the state and its newest snapshot in small steps, so that the caller can limit the rate.
+//! Scrubs the state and its newest snapshot: verifies their checksums in small steps, so that the caller can limit the
+//! rate.
 //!
-//! A pass checks the snapshot's files against its manifest, and then the state's values against their checksums. The
-//! two share most tables. Only the first check covers every byte of a table, and only the second covers new tables.
-//! Before both, the pass checks that no file is missing, because an open file stays readable after its deletion.
+//! A pass first checks that no file is missing, because a deleted file stays readable while it is open. It then checks
+//! the snapshot's files against its manifest, and the state's values against their checksums. The snapshot and the
+//! state share most SST files, but both checks are needed: only the former covers every byte of a file, and only the
+//! latter covers files that are newer than the snapshot.
 //!
 //! Invariants
-//! * A pass ends although the state grows, because it covers only the files and key ranges that existed before.
-//! * Damage counts only if two reads show it. No error of a pass stops the replica.
+//! * A pass terminates even while the state grows, because it covers only the files and key ranges that already
+//!   existed.
+//! * Damage is reported only if two reads both show it. An error during a pass never stops the replica.
 //!
 //! Not here: the rate, and scrubbing the log (`node/src/group/scrubber.rs`).
 

@@ -1,4 +1,4 @@
-//! Finds transfers by their ids, and those of an account.
+//! Serves queries for transfers: lookups by id, and the history of an account.
 
 mod open_holds;
 

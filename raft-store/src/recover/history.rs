@@ -1,6 +1,7 @@
-//! The end of a survivor's log: which entries are known to be committed, and what the log says about the members.
+//! Summarizes a surviving node's log for a disaster recovery: which entries are known to be committed, and what the
+//! membership is.
 //!
-//! A [`History`] is a value without I/O, so a recovery can work out its result before it changes anything.
+//! A [`History`] does no I/O, so a recovery can compute its result before it changes anything.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -1,4 +1,5 @@
-//! The catalogue of valid runs. A run that it doesn't list is ignored and deleted.
+//! The catalogue of the secondary indexes' live runs, comparable to an LSM tree's manifest. A run that isn't in the
+//! catalogue is ignored and deleted.
 
 use std::sync::Arc;
 

@@ -1,16 +1,17 @@
-//! The Bloom filter of a run of ids or steps: rules out most keys that the run doesn't have, with two bytes per key and
-//! one cache line per probe.
+//! The Bloom filter of an index run of transfer ids or step keys (`runs.rs`). It takes two bytes per key, and reads one
+//! cache line per probe.
 //!
 //! ```text
 //! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each for an equal range of hashes
 //! in memory       ■■■■■■■■ □□□□□□□□                        the chunks within the budget, each read at its first probe
 //! ```
 //!
-//! So a start reads no filter, and new ids that grow with time, which the runs' bounds rule out, load none; lookups and
-//! retries of stored ids do. Probes beyond the budget read their pages through the engine's cache, together.
+//! Filters are loaded lazily, so startup reads none. New ids that increase over time load none either, because the
+//! runs' id ranges already exclude them. Lookups and retries of stored ids do load filters. Once the memory budget is
+//! used up, probes read their pages in a batch through the engine's block cache.
 //!
 //! Invariants
-//! * A page is the same in memory and on disk: what is in memory changes the cost of a probe, never its result.
+//! * A page is identical in memory and on disk, so caching changes only the cost of a probe, never its result.
 //!
 //! Not here: which runs get the memory (`catalogue.rs`).
 

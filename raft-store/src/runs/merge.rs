@@ -4,18 +4,20 @@
 //! level 0   ■ ■ ■ ■   ->   level 1   ■■■■ …   four of those   ->   level 2 …
 //! ```
 //!
-//! Each level has at most one merge in progress. After a flush of n pairs every merge advances by n and a quarter more
-//! (`step_pairs`): it ends before the next four runs of its level exist. So a level has at most seven runs, and a flush
-//! is followed by a bounded amount of work, however long the history. Larger steps would only delay the entries that
-//! wait for the next flush. But a restart begins each merge again, and a long one may take months of traffic: so its
-//! steps double with each run that its level has beyond seven.
+//! Each level has at most one merge in progress. After a flush of n key-value pairs, every merge advances by 1.25 n
+//! pairs (`step_pairs`), so it finishes before its level has four more runs. A level therefore has at most seven runs,
+//! and the work after a flush is bounded, however long the history is. Larger steps would only delay the entries that
+//! wait for the next flush.
 //!
-//! A merge stages its output in files that become part of the state when it ends, and that the engine never rewrites.
+//! A restart discards the progress of each merge, and a large merge may span months of traffic. To catch up, a merge
+//! doubles its step for each run that its level has beyond seven.
+//!
+//! A merge writes its output to separate files, which are ingested when the merge finishes. The engine never rewrites
+//! them.
 //!
 //! Invariants
-//! * A crash during a merge leaves nothing of it; a crash right after one leaves a run that the catalogue doesn't list.
-//! * The inputs of a merge are deleted only when the catalogue on disk doesn't list them any more, and no reader holds
-//!   them.
+//! * A crash during a merge leaves no output. A crash just after a merge leaves a run that the catalogue doesn't list.
+//! * The inputs of a merge are deleted only when the on-disk catalogue no longer lists them, and no reader uses them.
 //! * A merge neither adds nor loses a pair.
 //!
 //! Not here: when a step is taken (`flush/flusher.rs`).

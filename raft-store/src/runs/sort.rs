@@ -1,7 +1,7 @@
 //! Sorts the key-value pairs of a flush in linear time (radix sort), before they become index runs.
 //!
-//! Two stable passes sort by the highest 22 bits in which the keys differ. Pairs that share those, a few hashes or all
-//! pairs of one account, are mostly in order already, and are sorted by comparison.
+//! Two stable passes sort by the highest 22 bits in which the keys differ. A comparison sort then orders the pairs that
+//! share those bits. These are a few hashes, or all pairs of one account, and are mostly in order already.
 //!
 //! Invariants
 //! * The order is that of [`Pair`]: by key, then by value.

@@ -1,4 +1,4 @@
-//! Writes a run: its pages, and the Bloom filter over their keys.
+//! Writes a sorted run of a secondary index (`runs.rs`): its pages, and the Bloom filter over its keys.
 
 use std::sync::Arc;
 

@@ -1,14 +1,14 @@
-//! Installs a received snapshot as the state, or leaves the old state in use.
+//! Atomically replaces the replica's state with a received snapshot, by switching the pointer file `CURRENT`.
+//!
+//! While the new state is being opened, the accounts of both states are in memory.
 //!
 //! Invariants
-//! * The new state is opened and compared with its manifest before `CURRENT` names it.
-//! * At any crash: before the rename of `CURRENT` the old state is in use, after it the new one. The next start removes
-//!   the other.
-//! * A snapshot of another cluster or group, or one that is behind what is applied, is refused.
+//! * The new state is opened and compared with its manifest before `CURRENT` points to it.
+//! * A crash before the rename of `CURRENT` leaves the old state in use, and a crash after it leaves the new state. The
+//!   next startup removes the unused state.
+//! * A snapshot is refused if it belongs to another cluster or group, or is older than the applied state.
 //!
-//! Memory: both states' accounts, while the new one is opened.
-//!
-//! Not here: receiving it (`receive.rs`).
+//! Not here: receiving the snapshot (`receive.rs`).
 
 use std::{io, path::Path, sync::Arc};
 

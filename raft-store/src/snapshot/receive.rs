@@ -1,4 +1,4 @@
-//! Receives a snapshot, file by file; an interruption costs at most the file that was being sent.
+//! Stores an incoming snapshot file by file, so that an interrupted transfer loses at most the current file.
 //!
 //! ```text
 //! incoming/snap-<index>-<term>/jangbu.manifest      what is being received
@@ -7,14 +7,15 @@
 //! ```
 //!
 //! Invariants
-//! * A received snapshot is opened, read and compared with its manifest before it is acknowledged: an invalid one is
-//!   refused, and the replica keeps its state.
-//! * A file loses its `.part` only once it matched its checksum and was synced.
-//! * A snapshot that is already covered by the durable log or state is not received: the sender is told so.
-//! * A snapshot of a version that this binary doesn't know stops the replica: it can't follow the cluster any more.
-//! * Files of an interrupted attempt are reused only for the same manifest, byte for byte, and are verified again.
+//! * A received snapshot is opened, read and compared with its manifest before it is acknowledged. If it is invalid, it
+//!   is refused, and the replica keeps its state.
+//! * The suffix `.part` is removed only after the file has matched its checksum and was synced.
+//! * If the durable log or state already covers the snapshot, the sender is told so, and nothing is transferred.
+//! * A snapshot with a version that this binary doesn't support stops the replica, which can no longer follow the
+//!   cluster.
+//! * Files from an interrupted attempt are reused only if the manifest is identical, and are verified again.
 //!
-//! Not here: the stream (`node/src/peers/snapshot_receiver.rs`), and making it the state (`install.rs`).
+//! Not here: the network stream (`node/src/peers/snapshot_receiver.rs`), and installing the snapshot (`install.rs`).
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! Authors in the state: each request has its own, and they outlast flushes, restarts and snapshots.
+//! Tests that the caller (*author*) of each request is recorded, and survives flushes, restarts and snapshots.
 
 use bytes::Bytes;
 use jangbu_ledger::{Account, AccountId, Author, Authors, ChangeEventsFilter, Cursor, Transfer, TransferFlags};

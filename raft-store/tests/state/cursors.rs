@@ -1,5 +1,5 @@
-//! Queries that examine more events than one call may: their cursors lead to every match once, and then to the end.
-//! Those that search much memory let entries be applied meanwhile.
+//! Tests queries that examine more events than one call allows: following their cursors returns every match once, and
+//! terminates. Also tests that long in-memory searches don't block the applying of entries.
 
 use std::{ops::Range, pin::pin};
 

@@ -1,4 +1,4 @@
-//! Damage: a flipped bit anywhere in the state is found before it reaches a response.
+//! Tests that a flipped bit anywhere in the stored state is detected before it can reach a response.
 
 use std::{
     path::{Path, PathBuf},

@@ -1,7 +1,7 @@
-//! Data of format 11 opens: an unintended change of the format shows here.
+//! Tests that a stored fixture of the state in format 11 still opens, to catch unintended format changes.
 //!
-//! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state
-//! its digest below.
+//! To create the fixture for a new format, run
+//! `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, and then update its digest below.
 
 use std::path::{Path, PathBuf};
 

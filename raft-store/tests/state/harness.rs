@@ -1,4 +1,5 @@
-//! A replica's state without Raft: entries are applied as a log would hand them over, and a crash is a drop.
+//! The test harness: runs a replica's state machine without Raft. Tests apply entries directly, and simulate a crash by
+//! dropping the state.
 
 use std::{
     cell::Cell,

@@ -1,4 +1,5 @@
-//! The list of an account's open holds: compared with a plain model, and how much it reads.
+//! Tests the query for an account's open holds (pending transfers): its results against a reference model, and how much
+//! it reads.
 
 use std::{ops::Range, sync::atomic::Ordering};
 

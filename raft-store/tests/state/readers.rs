@@ -1,4 +1,5 @@
-//! Concurrent readers: whatever is flushed, merged or installed meanwhile, a response holds at one log index.
+//! Tests that each response is consistent as of one log index, despite concurrent flushes, merges and snapshot
+//! installations.
 
 use std::sync::{
     Arc,

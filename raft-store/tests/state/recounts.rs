@@ -1,4 +1,4 @@
-//! The cost of concurrent and cancelled verifications and queries.
+//! Tests the cost of state verifications and queries when they run concurrently or are cancelled.
 
 use std::sync::{Arc, Mutex};
 

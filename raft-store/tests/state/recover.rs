@@ -1,4 +1,4 @@
-//! Recovery from a lost majority, in the directory of a survivor.
+//! Tests disaster recovery from a lost majority, on the data directory of a surviving node.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! The state that is loaded after a flush equals the state in memory, after every kind of entry.
+//! Tests that the state that is reloaded after a flush equals the in-memory state, for every kind of entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

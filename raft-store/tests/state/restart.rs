@@ -1,4 +1,4 @@
-//! Restarts: their cost, and the state that they find.
+//! Tests restarts: which state is recovered, and how much work the recovery takes.
 
 use std::{
     path::Path,

@@ -1,5 +1,5 @@
-//! Requests that stop every replica: they are found in the log of a stopped node, marked there, and not executed by any
-//! replica.
+//! Tests the skipping of requests that crash every replica: they are found and marked in a stopped node's log, and then
+//! no replica executes them.
 
 use std::path::Path;
 

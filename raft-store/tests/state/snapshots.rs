@@ -1,4 +1,5 @@
-//! Snapshots from one replica to another: built, offered, sent, interrupted, resumed, verified, installed.
+//! Tests snapshot transfers between replicas: building, sending, resuming after an interruption, verifying and
+//! installing.
 
 use std::{
     path::{Path, PathBuf},

@@ -1,4 +1,5 @@
-//! Transactions on disk: what their steps read and are charged, and the pages in which they are returned.
+//! Tests the storage of transactions: what each step reads from disk, the cost that it is charged, and the pagination
+//! of results.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

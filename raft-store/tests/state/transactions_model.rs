@@ -1,5 +1,5 @@
-//! Random steps of transactions get the same answers from a replica as from books that are never flushed, across
-//! flushes, merges, restarts and snapshots.
+//! Model test: random transaction steps must get the same results from a replica as from a purely in-memory ledger,
+//! across flushes, merges, restarts and snapshots.
 
 use std::{collections::BTreeSet, future::poll_fn, sync::Arc, task::Poll};
 

@@ -1,9 +1,9 @@
 //! Keeps the identity file open, to detect that the data directory was emptied, unmounted or replaced.
 //!
 //! Invariants
-//! * An identity that is gone is never written again, because its path may lie on the wrong volume by then.
+//! * A missing identity file is never recreated, because its path may be on the wrong volume by then.
 //!
-//! Not here: what a node does while its identity is gone (`log/lost_files.rs`).
+//! Not here: what a node does while the file is missing (`log/lost_files.rs`).
 
 use std::{
     io,

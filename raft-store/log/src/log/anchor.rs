@@ -1,7 +1,8 @@
-//! The anchor: a small file outside the log's directory that records how far the log is durable.
+//! The *anchor*: a small file outside the log's directory that records the position up to which the log is durable.
 //!
-//! A log that has lost its end looks like a shorter log. Recovery detects the loss, because such a log ends before its
-//! anchor. The file has two slots in separate pages. Updates alternate between them, and the newest valid slot counts.
+//! A log whose tail was lost looks like a valid, shorter log. Recovery detects the loss because such a log ends before
+//! the anchor's position. The file has two slots in separate pages. Updates alternate between the slots, and readers
+//! use the newest valid slot.
 //!
 //! ```text
 //! slot: { magic u32, segment u64, position u64, vote [u8; 24], log_fingerprint u64, checksum u32 },
@@ -12,7 +13,7 @@
 //! * The anchor is never ahead of the synced log, and one slot is durable while the other is written. So a power
 //!   failure can't make an intact log look damaged.
 //! * Opening and closing the log write both slots, so either slot alone protects a closed log.
-//! * No append or vote waits for the anchor: updates run on the Spare lane.
+//! * Appends and votes never wait for the anchor, which is updated on a background thread (`Lane::Spare`).
 //!
 //! Not here: comparing the log with its anchor (`recovery.rs`), and the format version (`identity.rs`).
 

@@ -1,11 +1,12 @@
-//! Caches the newest entries: replication and applying read these, and not the disk, while they keep up.
+//! Caches the newest log entries, so that replication and the state machine don't read the disk unless they fall
+//! behind.
 //!
-//! Bodies are `Bytes`: returning an entry shares it.
+//! Entry bodies are reference-counted (`Bytes`), so returning an entry doesn't copy it.
 //!
 //! Invariants
-//! * The cached entries are the end of the log, without a hole.
+//! * The cached entries are a contiguous suffix of the log.
 //!
-//! Not here: when to evict (`log.rs`: never before the entry is written).
+//! Not here: when to evict an entry (`log.rs`, which does so only after the entry is written).
 
 use std::collections::VecDeque;
 

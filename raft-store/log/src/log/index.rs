@@ -1,11 +1,11 @@
-//! The in-memory index of the log: where each entry lies in the stream, and which leader proposed it.
+//! The in-memory index of the log: maps each entry to its byte position in the log, and to the leader that proposed it.
 //!
-//! The index takes sixteen bytes per entry, and one item per change of leader, so a million entries cost tens of
-//! megabytes, not hundreds. Recovery replays the stream into it; the running log keeps it up to date.
+//! The index takes sixteen bytes per entry, plus one item per change of leader. Recovery builds the index by replaying
+//! the log, and the running log keeps it up to date.
 //!
 //! Invariants
-//! * Entries are contiguous: there is never a hole between the first and the last.
-//! * Positions increase with the index: a truncated entry's position is never used again.
+//! * The indexed entries are contiguous.
+//! * Positions increase with the log index, and a truncated entry's position is never reused.
 
 use std::collections::VecDeque;
 

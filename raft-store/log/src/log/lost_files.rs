@@ -1,7 +1,9 @@
-//! Detects that the log's files were deleted, moved or replaced while they are open, and copies them back.
+//! Detects that the log's files were deleted, moved or replaced while open, and restores them from the open
+//! descriptors.
 //!
-//! Writes to an open file succeed although its name is gone, and are lost when the process exits. So the node
-//! periodically checks that each path still leads to the file that it has opened.
+//! Writes to an unlinked file succeed, but are lost when the process exits. So the node periodically checks that each
+//! path still refers to the file that it opened. The *anchor* records the log's durable end (`anchor.rs`), the
+//! *identity* is the data directory's identity file, and a *spare* is a segment file that awaits reuse.
 //!
 //! | lost                                | action                                                |
 //! |-------------------------------------|-------------------------------------------------------|
@@ -9,16 +11,16 @@
 //! | the log's directory or the identity | pause the writer until it returns                     |
 //! | a spare or a purged segment         | none (`segment.rs`)                                   |
 //!
-//! A truncated segment can't be copied back, and neither can an older segment that is unreadable. The log reports such
-//! a segment as lost and continues, so that the node can take a snapshot and purge it.
+//! A truncated segment can't be restored, and neither can an older segment that is unreadable. The log reports such a
+//! segment as lost and continues, so that the node can take a snapshot and purge the segment.
 //!
 //! A paused writer acknowledges nothing. To the rest of the node, it looks like a stalled disk.
 //!
 //! Invariants
 //! * Directories and the identity are never recreated, because the volume may only be unmounted.
-//! * A loss never stops the store, because the open files may be the only copy.
-//! * Files are copied on the Log lane, so no record is written during a copy.
-//! * The anchor is written before the segments, so a start after an interrupted copy can't accept a shorter log.
+//! * A lost file never stops the store, because the open descriptors may hold the only copy.
+//! * Files are copied on the thread that writes the log, so no record is written during a copy.
+//! * The anchor is restored before the segments, so a restart after an interrupted copy can't accept a shorter log.
 //!
 //! Not here: the files of the state and of snapshots (`raft-store/src/reader/scrub.rs`).
 

@@ -10,17 +10,17 @@
 //! 96 body
 //! ```
 //!
-//! All integers are little-endian, and checksums are SipHash-1-3 under the log's secret key. The subject is the log id
-//! or the vote that the record is about. A vote's `index` is 1 if the vote is committed, and 0 otherwise. A subject or
-//! a committed log id with all bits set means none.
+//! All integers are little-endian, and checksums are SipHash-1-3 with the log's secret key. The *subject* is the log id
+//! or the vote that the record describes. A vote's `index` is 1 if the vote is committed, and 0 otherwise. A subject or
+//! a committed log id with all bits set means "none".
 //!
 //! Invariants
-//! * A record is valid only in its place: segment, position and group are under its checksum, so what an earlier use of
-//!   the file left behind is never read as new.
-//! * Bytes that a client chose are never taken for a header, or for another record's body, though they remain in reused
-//!   files and recovery searches those: without the key no checksum can be computed.
-//! * `durable` is the position up to which the stream was known to be synced when this record was written, or less.
-//! * Every byte is under a checksum or known to be zero.
+//! * A record is valid only where it was written, because its checksum covers its segment, position and group. So stale
+//!   records in a reused file are never mistaken for new records.
+//! * A client can't forge a record, because checksums can't be computed without the key. This matters because client
+//!   data remains in reused files, which recovery searches for headers and bodies.
+//! * `durable` is at most the position up to which the log was known to be synced when this record was written.
+//! * Every byte is either covered by a checksum or known to be zero.
 
 use std::{fmt, hash::Hasher as _, ops::Range};
 

@@ -1,15 +1,16 @@
-//! Recovers the log from its files at start-up, and decides what is kept, cut off or refused as damage.
+//! Recovers the log from its files at startup: keeps the valid records, truncates a torn tail, and fails on corruption.
 //!
 //! ```text
 //! …06.segment         07.segment                                     08.segment
 //! [header][..][..]    [header][entry][entry][invalid][entry]  zeros  (no header: was being created)
-//!                                           ^ cut off here, if no record behind it says that this was durable
+//!                                           ^ cut off here, unless a later record shows that this was durable
 //! ```
 //!
-//! A crash may keep any part of what was not synced. So an invalid record followed by valid ones can be a harmless torn
-//! tail, of which nothing was acknowledged. But each record says up to which position the stream was durable when it
-//! was written. If a later record says that the invalid one was durable, acknowledged data is lost, and this replica
-//! must not go on. If those later records are lost too, the anchor shows the loss (`anchor.rs`).
+//! Any part of the unsynced data may survive a crash. So an invalid record that is followed by valid records can be a
+//! harmless torn tail, none of which was acknowledged. To distinguish that from corruption, each record stores the
+//! position up to which the log was durable when the record was written. If a later record shows that the invalid
+//! record was durable, acknowledged data is lost, and the replica must stop. If the later records are lost too, the
+//! *anchor* reveals the loss: it is a separate file that records the log's durable end (`anchor.rs`).
 //!
 //! A *position* counts bytes from the beginning of the log's stream, and an *offset* from the beginning of a segment.
 //!
@@ -31,20 +32,18 @@
 //! | a second read disagrees on what to remove or cut off                                   | the disk returns wrong data                 | fail                  |
 //!
 //! A segment is *covered* if every entry before the next segment is purged, truncated or in the node's snapshot. The
-//! next segment's header has all that remains to be known: the vote, and the log id of the last entry before it.
+//! next segment's header then has everything else that recovery needs: the vote, and the log id of the preceding entry.
 //!
 //! Invariants
-//! * What was acknowledged is recovered, or recovery fails. The exception is damage to records that a crash left
-//!   beyond the anchor, if no later record survives (decision 0051).
-//! * No file is changed until the whole log is accepted. Skipped segments stay until the state has loaded.
-//! * Nothing is skipped or cut off unless two reads agree on it.
-//! * Nothing is written back that was not verified as it was read.
-//! * What was cut off never reappears: the records behind an invalid one are overwritten before anything new is written
-//!   there.
-//! * No bytes that a client chose, in current or earlier bodies, change what is recovered
-//!   (`testing/hostile_bodies.rs`).
-//! * What is recovered is durable before it is used.
-//! * The cost is bounded by the log that was not purged.
+//! * Either every acknowledged record is recovered, or recovery fails. The exception is corruption of records that a
+//!   crash left beyond the anchor, if no later record survives (decision 0051).
+//! * No file is changed until the whole log is accepted. Skipped segments are kept until the state has loaded.
+//! * Nothing is skipped or cut off unless two reads agree.
+//! * Data is rewritten only if it was verified when it was read.
+//! * Records that were cut off never reappear, because they are overwritten before new records are written there.
+//! * Client data in current or earlier entries can't influence what is recovered (`testing/hostile_bodies.rs`).
+//! * The recovered log is made durable before it is used.
+//! * The cost of recovery is bounded by the size of the unpurged log.
 
 use std::{
     fmt,

@@ -1,21 +1,21 @@
-//! Segment files: creates, names and reuses them.
+//! Creates, names and recycles the log's segment files.
 //!
 //! ```text
-//! 000000000007.segment   the seventh segment ever; its number is under the checksum of each of its records
-//! spare-000000000003     prepared for reuse: zeros, or an older segment that was purged
+//! 000000000007.segment   the seventh segment ever created; each record's checksum covers this number
+//! spare-000000000003     a file that awaits reuse: zeros, or an older segment that was purged
 //! ```
 //!
 //! The suffix isn't `.log`, because clean-up jobs delete such files.
 //!
-//! A segment is never truncated or moved. When everything in it is purged it becomes a spare, and later another
-//! segment: its blocks are allocated already, so a sync doesn't wait for the file system's own journal.
+//! A segment is never truncated or moved. When all its entries are purged, it becomes a *spare*, which is later reused
+//! as a new segment. A spare's blocks are already allocated, so a sync doesn't wait for the file system's journal.
 //!
 //! Invariants
-//! * A number is used once. Checksums cover the segment's number, so a reused file's old records are never taken for
-//!   new ones.
-//! * A name is durable before anything is written into the file.
-//! * A file that is being read is not reused.
-//! * A missing spare or purged segment is not an error, because nothing in it is needed.
+//! * A segment number is never reused. Checksums cover the number, so the stale records in a reused file are never
+//!   mistaken for new records.
+//! * A file's name is durable before anything is written into the file.
+//! * A file isn't reused while it is being read.
+//! * A missing spare or purged segment is not an error, because its contents aren't needed.
 
 use std::{
     io::{self, IoSlice},

@@ -1,8 +1,8 @@
-//! A histogram of how long the log's syncs take: the disk's share of every payment's latency.
+//! A histogram of the log's sync durations, which are the disk's contribution to write latency.
 //!
-//! The one lane that syncs updates the histogram without a lock, and the metrics read it.
+//! The thread that syncs the log updates the histogram without a lock, and the metrics read it.
 //!
-//! Not here: how it is exported (`node/src/metrics.rs`).
+//! Not here: exporting the histogram (`node/src/metrics.rs`).
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},

@@ -1,24 +1,25 @@
-//! Writes queued records to the disk, with group commit: one sync covers everything that was queued meanwhile.
+//! Writes queued log records to disk with group commit: one sync covers all records that were queued during the
+//! previous sync.
 //!
-//! A caller that queues a record while the writer is idle starts it; then it repeats three steps until nothing is
-//! queued:
+//! Queueing a record starts the writer if it is idle. The writer runs on the log's I/O thread (the *Log lane*), and
+//! repeats these steps until the queue is empty:
 //!
 //! ```text
-//! write   everything queued, as one write per segment    (a piece of work on the Log lane)
-//! sync    one fdatasync, then the callbacks in order     (another one: the simulator can crash between them)
-//! mark    if nothing is queued: a small record with the position up to which the stream is durable, not synced
+//! write   everything queued, as one write per segment    (one job on the Log lane)
+//! sync    one fdatasync, then the callbacks in order     (a second job, so the simulator can crash between them)
+//! mark    if the queue is empty: a small, unsynced record with the position up to which the log is durable
 //! ```
 //!
-//! A single append costs one hop to the lane, one write and one sync. Under load, what arrives during a sync is the
-//! next write. The mark lets recovery tell damage to the newest acknowledged records from a torn tail.
+//! A single append costs one thread handoff, one write and one sync. The mark lets recovery distinguish corruption of
+//! the newest acknowledged records from a torn tail.
 //!
 //! Invariants
-//! * A segment is complete and synced before the next one has a byte in it: only the last one can have a torn tail.
+//! * A segment is complete and synced before the next segment is written, so only the last one can have a torn tail.
 //! * After the first failure nothing is written, and every waiting callback gets the error.
-//! * While files are lost, the writer pauses and keeps its records queued (`lost_files.rs`).
+//! * While log files are missing, the writer pauses and keeps its records queued (`lost_files.rs`).
 //! * A purged segment is reused only after the purge itself is durable.
 //!
-//! Not here: limits. The queue is bounded by its callers: by admission on the leader, by the replication window on a
+//! Not here: backpressure. The queue is bounded by admission control on the leader, and by the replication window on a
 //! follower.
 
 use std::{

@@ -1,13 +1,13 @@
-//! An in-memory disk that crashes at a chosen operation, and then shows one of the states that a real disk might be in.
+//! An in-memory file system that simulates a crash at a chosen operation, including the loss of unsynced data.
 //!
-//! Each change to a file, a name or a length is an operation with a number. At `die_at` that operation does not happen,
-//! and all later ones fail, as they would for a process that has died. [`CrashVfs::restart`] then returns the disk that
-//! the next process finds, with one of the ways in which unsynced data may survive.
+//! Every change to a file's contents, name or length is a numbered operation. Operation number `die_at` doesn't happen,
+//! and all later operations fail, as if the process had died. [`CrashVfs::restart`] then returns a state that a real
+//! disk could have after that crash.
 //!
 //! Invariants
-//! * What was synced is always there after a restart.
-//! * What was not may be there or not, each write by itself, whole or torn; names reappear in the order in which they
-//!   were made.
+//! * Synced data always survives a restart.
+//! * Each unsynced write may independently be kept, torn or lost. Unsynced changes of names survive in the order in
+//!   which they were made.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,13 +1,13 @@
-//! Recovery of a log whose bodies an attacker chose, in reused segments and after a crash: for a test and a fuzz
-//! target.
+//! A scenario in which an attacker tries to forge log records through the bodies of entries. A test and a fuzz target
+//! both run it.
 //!
-//! The attacker knows everything but the key. A rehearsal with numbered bodies shows which bytes end up where in the
-//! newest segment, behind the end of the log too. In the real run those bytes are record headers with the right segment
-//! and position.
+//! The attacker knows everything except the checksum key. A first run with numbered bodies shows which bytes end up at
+//! which offset of the newest, reused segment, including beyond the end of the log. The second run replaces those bytes
+//! with record headers that have the correct segment and position. It then crashes, and recovers the log.
 //!
 //! Invariants
-//! * Recovery succeeds, and returns every acknowledged entry, no other entry than was appended, and no vote, as none
-//!   was saved.
+//! * Recovery succeeds, and returns every acknowledged entry.
+//! * Recovery returns no entry that wasn't appended, and no vote, because none was saved.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 

@@ -1,6 +1,7 @@
-//! Lanes that work only when the test says so, on the test's own thread.
+//! A test double for the I/O threads (`blocking.rs`), which runs queued jobs on the test's own thread, and only when
+//! the test asks.
 //!
-//! So a test decides what was queued before a sync and what after, and a run can be repeated.
+//! So a test controls which writes are queued before a sync and which after it, and its runs are reproducible.
 
 use std::{
     collections::VecDeque,

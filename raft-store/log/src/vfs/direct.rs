@@ -1,17 +1,17 @@
-//! Writes large data past the page cache (O_DIRECT).
+//! Performs large writes with direct I/O (O_DIRECT), bypassing the page cache.
 //!
 //! ```text
 //! offset    page boundary                  page boundary    end
 //!   |  cached  |   direct, a piece at a time    |    cached    |
 //! ```
 //!
-//! The log is written once and hardly ever read again, so a copy in the page cache costs a page that must be found,
-//! cleared and freed, and displaces one that would be read. Whole pages of a large write go directly to the device; the
-//! rest of it at either end, and every small write, use the page cache.
+//! The log is written once and rarely read, so caching it wastes CPU time and evicts more useful pages. The whole pages
+//! of a large write go directly to the device. The unaligned parts at either end, and all small writes, use the page
+//! cache.
 //!
 //! Invariants
-//! * No page is written both ways by one write, and a file's contents are the same either way.
-//! * Nothing is durable before `sync_data`, either way.
+//! * One write never uses both methods for the same page, and the file's contents don't depend on the method.
+//! * With either method, nothing is durable before `sync_data`.
 //!
 //! Not here: when to write, and when to sync (`log/writer.rs`).
 

@@ -1,15 +1,15 @@
-//! Finds an account's open holds: its pending transfers that are neither posted, voided nor released by their expiry.
+//! Lists an account's *open holds*: its pending transfers that haven't been posted, voided or released by expiry.
 //!
-//! No index lists holds by account, so the search reads the account's history, newest first. It keeps an upper bound of
-//! what the older open holds add up to, and ends when that bound is zero:
-//! * The bound starts as the account's pending sum, and each open hold that is found lowers it.
-//! * The bound never exceeds the pending sum after the examined event, because every older open hold was open then too.
-//!   This ends the later pages of a list, which skip the holds of earlier pages.
+//! There is no index of holds by account, so the search reads the account's history, newest first. To stop early, it
+//! tracks an upper bound on the total of the older open holds, and stops when that bound reaches zero:
+//! * The bound starts at the account's pending balance, and each open hold that is found reduces it.
+//! * The bound is also capped by the pending balance just after the current event, because every older open hold was
+//!   open at that time too. This lets later pages stop early, although they skip the holds of earlier pages.
 //!
 //! Invariants
-//! * A page has the holds that were open at the point that it returns, whatever is applied or flushed meanwhile.
+//! * A page lists the holds that were open at the log index that it reports, despite concurrent writes and flushes.
 //! * A page examines the account's events in memory, and at most [`EXAMINED_MAX`] events on disk.
-//! * A hold of 0 is never listed, because the pending sums can't tell whether there is one.
+//! * A hold of amount 0 is never listed, because the pending balance doesn't reveal whether such a hold exists.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
