@@ -1,6 +1,6 @@
-//! The gRPC services of a node, one per file, the mapping from errors to statuses, and the HTTP API.
+//! The node's network APIs: the gRPC services (one per file), the HTTP API, and the mapping from errors to statuses.
 //!
-//! Not here: what the client operations do (`service.rs`), the ports that serve this (`ports.rs`).
+//! Not here: the implementation of the client operations (`service.rs`), and the listeners (`ports.rs`).
 
 pub mod authentication;
 pub mod backup;

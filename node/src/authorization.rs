@@ -6,9 +6,9 @@
 //!
 //! Invariants
 //! * Deny by default: an RPC that is neither in `operations.rs` nor in the table here is refused to every caller.
-//! * A call is refused before a byte of its message is read. The roles and ledgers that the events of a write need are
-//!   checked once the write is decoded. In both cases a refused call has no effect.
-//! * Without TLS no caller can be authenticated, and each may do everything: see `tls.mode` in `config.rs`.
+//! * A call is refused before its message is read. Only the roles and ledgers that a write's contents require are
+//!   checked later, once the write is decoded. In both cases a refused call has no effect.
+//! * Without TLS, callers can't be authenticated, and every caller may do everything: see `tls.mode` in `config.rs`.
 //!
 //! Not here: whether a certificate or a token is valid (`credentials.rs`), reading them from a call
 //! (`api/authentication.rs`).

@@ -1,4 +1,4 @@
-//! The context of a client's call, whichever protocol brought it.
+//! The protocol-independent context of a client's call, shared by gRPC and HTTP.
 
 use tokio::time::Instant;
 

@@ -1,22 +1,24 @@
-//! Compares this node's clock with those of its peers, and lets log time follow it only if a majority confirms it.
+//! Detects clock skew by comparing this node's wall clock with those of its peers.
 //!
-//! A leader whose clock leaps by an hour would expire an hour of pending transfers too early. So nodes exchange their
-//! clocks now and then (`group/digests.rs`), and each judges its own:
+//! A leader whose clock jumps forward by an hour would expire pending transfers an hour too early. So *log time*, which
+//! timestamps log entries, follows a node's wall clock only if a majority confirms that clock. Nodes exchange clock
+//! readings periodically (`group/digests.rs`), and each node evaluates its own clock:
 //!
 //! ```text
-//! a majority, this node included, agrees with it    log time follows it (`log_time.rs`)
-//! a majority agrees on another time                 it is wrong: this node doesn't lead (`group/step_down.rs`)
-//! neither: too few answer, or all differ            log time goes on by the monotonic clock
+//! a majority, including this node, agrees with it   log time follows the clock (`log_time.rs`)
+//! a majority agrees on a different time             the clock is wrong: this node steps down (`group/step_down.rs`)
+//! neither: too few respond, or all differ           log time advances by the monotonic clock
 //! ```
 //!
 //! Invariants
-//! * A clock becomes wrong only by a majority: where none agrees, all nodes go on.
-//! * A wrong clock that was never confirmed stays wrong while peers are silent: a silent peer is assumed to have the
-//!   majority's last time. If all remaining nodes have such a clock, writes stop until one is corrected (decision
-//!   0022).
-//! * Only timestamping depends on a clock: a node whose clock is wrong still votes, follows and answers.
+//! * Only a majority can declare a clock wrong. If no majority agrees on a time, all nodes continue.
+//! * A wrong clock that was never confirmed remains wrong while peers are unreachable, because they are assumed to
+//!   still have the majority's time. If all remaining nodes have such a clock, writes stop until one clock is corrected
+//!   (decision 0022).
+//! * Only timestamping depends on the clock. A node with a wrong clock still votes, replicates and serves clients.
 //!
-//! Not here: how log time advances (`log_time.rs`), the order of entries, which no clock can break (`proto::batch`).
+//! Not here: how log time advances (`log_time.rs`), and the order of entries, which doesn't depend on clocks
+//! (`proto::batch`).
 
 use std::{
     collections::BTreeMap,

@@ -1,11 +1,11 @@
 //! Verifies callers' credentials: certificates of this cluster, API tokens, and the JWTs of OIDC providers.
 //!
 //! Invariants
-//! * A credential that expires, is revoked or is suspended stops working also on connections and streams that are
-//!   already open.
-//! * A caller with an API token can change nothing at a node that hasn't caught up since its start. Reads, and other
-//!   callers, never wait for the node to catch up.
-//! * A caller that sends a token is authenticated by it alone, whatever its certificate; an invalid token is an error.
+//! * A credential that expires, is revoked or is suspended also stops working on open connections and streams.
+//! * After a node starts, it accepts no changes from callers with API tokens until it has caught up with the log.
+//!   Reads, and callers with other credentials, never wait for that.
+//! * If a caller sends a token, only the token authenticates it, and its certificate is ignored. An invalid token is an
+//!   error.
 //!
 //! Not here: signatures of certificates (`transport`), the formats (`proto::identity`, `proto::token`), how tokens are
 //! created and revoked (`group/administration.rs`), the keys and rules of providers (`oidc.rs`).

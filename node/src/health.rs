@@ -1,13 +1,13 @@
 //! Reports whether this node can serve, and if not, why: for load balancers, operators and gRPC health checks.
 //!
 //! A node is *live* while its process runs, and *ready* when it can serve a linearizable read: it is in a cluster,
-//! knows a leader, and a quorum has confirmed that leader. A node that isn't ready still answers local reads.
+//! knows a leader, and a quorum has confirmed that leader. A node that isn't ready still serves stale local reads.
 //!
-//! Whether payments get through is a separate check ([`Health::payments_fail_because`]). The leader's heartbeats can
-//! arrive while its entries don't, and such a node must stay ready, so that balances can still be read.
+//! Whether writes succeed is a separate check ([`Health::payments_fail_because`]). Log replication can stall while
+//! heartbeats succeed, and the node must then stay ready, so that balances can still be read.
 //!
-//! There are two checks of readiness:
-//! * [`Health::not_ready_because`] costs nothing. It rests on the last response of a quorum, which may be
+//! There are two readiness checks:
+//! * [`Health::not_ready_because`] is passive. It relies on the last response from a quorum, which may be up to
 //!   [`STALENESS_MAX`] old. Metrics, gRPC health and `Status` use it.
 //! * [`Health::check`] performs a linearizable read within [`PROOF_LIMIT`]. `/readyz` uses it.
 

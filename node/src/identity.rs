@@ -1,11 +1,12 @@
-//! This node's identity: its id, its incarnation and the cluster that it belongs to.
+//! This node's identity: its node id, its cluster, and its *incarnation*, which is a random id of its data directory.
 //!
-//! The data directory stores the identity (`raft-store/log/src/identity.rs`). A fresh directory has a random id, its
-//! incarnation, and no cluster. The node joins a cluster when one is created from it, or when a peer's call names this
-//! incarnation.
+//! The identity is stored in the data directory (`raft-store/log/src/identity.rs`). A new directory has an incarnation
+//! but no cluster. The node gets its cluster when a cluster is initialized on it, or when a peer's call is addressed to
+//! this incarnation.
 //!
 //! Invariants
-//! * A node joins one cluster, once. A wiped directory is a new incarnation, which is refused under the old node id.
+//! * A node joins only one cluster, and only once. A wiped directory has a new incarnation, which the cluster refuses
+//!   under the old node id.
 //!
 //! Not here: the identity that peers must prove (`peers/envelope.rs`), certificates (`tls.rs`).
 

@@ -10,7 +10,8 @@
 //! * `service`: the client operations. `limits`: which calls are admitted.
 //! * `group`: one Raft group: writes, reads, leadership, membership, snapshots, expiry, administration.
 //!
-//! [`run`] is a node's whole life. It depends on an [`Environment`] alone, so the simulator runs the same code.
+//! [`run`] runs a node from startup to shutdown. It depends only on an [`Environment`], so the simulator runs the same
+//! code.
 //!
 //! Not here: the accounting rules (`ledger`), storage (`raft-store`), message formats (`proto`).
 

@@ -1,29 +1,31 @@
-//! Admission: decides which calls this node works on, and refuses the others before anything is done for them.
+//! Admission control: decides which calls this node accepts, and refuses the others before they have any effect.
+//!
+//! A *tenant* is a caller that was granted only some ledgers.
 //!
 //! [`admission::Admission`] takes a call through these stages, in this order:
 //!
 //! ```text
 //! a write: admit_write
-//!   1 concurrency.rs       Can the node answer one more call within its latency target?
-//!   2 write_capacity.rs    Has the write queue room for this priority?
-//!   3 write_capacity.rs    May the tenant cause the lookups on disk that the request needs?
-//!   4 group/quotas.rs      Which events fit into the quotas and the disk space?
+//!   1 concurrency.rs       Can the node serve one more call within its latency target?
+//!   2 write_capacity.rs    Does the write queue have room for this priority?
+//!   3 write_capacity.rs    Are the request's disk lookups within the tenant's limit?
+//!   4 group/quotas.rs      Which accounts and transfers fit into the quotas and the disk space?
 //!
 //! a read: run_read
-//!   1 concurrency.rs       Can the node answer one more call within its latency target?
+//!   1 concurrency.rs       Can the node serve one more call within its latency target?
 //!   2 group/read_index.rs  Is a read slot free? Then wait until the replica is fresh enough.
-//!   3 tenant_reads.rs      Does the tenant leave read slots to the others?
-//!   4 tenant_reads.rs      If the query can go to the disk, wait for its turn.
+//!   3 tenant_reads.rs      Is the tenant within its share of the read slots?
+//!   4 tenant_reads.rs      If the query may read the disk, wait in the tenant's queue.
 //! ```
 //!
-//! Long polls and verifications stay open for long, so `per_identity.rs` and `verifications.rs` limit their number.
+//! Long polls and verifications are long-running, so `per_identity.rs` and `verifications.rs` limit their number.
 //!
 //! Invariants
-//! * A refusal means that nothing was done.
-//! * Only `admission.rs` imports the process and the group. The other files are counters that those two use.
+//! * A refused call has no effect.
+//! * Only `admission.rs` imports `process.rs` and `group.rs`. The other files are counters that those two modules use.
 //!
-//! Not here: limits on connections (`lib/transport`), an identity's calls per second (`authorization.rs`).
-//! docs/internals/overload.md draws all limits, from the client to the leader.
+//! Not here: limits on connections (`lib/transport`), and each identity's rate limit (`authorization.rs`).
+//! docs/internals/overload.md has a diagram of all limits, from the client to the leader.
 
 pub mod admission;
 pub mod concurrency;

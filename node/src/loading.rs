@@ -1,9 +1,9 @@
-//! Logs the loading of a state: at the start of a node, and when it has received a snapshot.
+//! Writes log messages while a node loads its state, which happens at startup and after it has received a snapshot.
 //!
-//! Loading takes time in proportion to the accounts, and has no time limit, because a restart would only begin it
-//! again. A repeated warning lets an operator notice a load that hangs.
+//! Loading takes time in proportion to the number of accounts. It has no timeout, because a restart would only start
+//! the load again. Instead, a periodic warning lets an operator notice a load that hangs.
 //!
-//! Not here: reading the accounts (`raft-store`), what probes are told meanwhile (`monitoring.rs`).
+//! Not here: reading the accounts (`raft-store`), and responding to health probes meanwhile (`monitoring.rs`).
 
 use std::{pin::pin, time::Duration};
 

@@ -1,19 +1,19 @@
-//! Log time: the time that a leader gives to entries, and by which pending transfers expire.
+//! *Log time*: the clock with which a leader timestamps log entries, and by which pending transfers expire.
 //!
-//! It advances by the monotonic clock from the last wall time that a majority's clocks confirmed (`clock_skew.rs`). So
-//! it follows a wall clock that was stepped only once a majority confirms the new time, and no payment waits for that.
-//! Each node keeps its own, and goes on from that of earlier leaders.
+//! Log time is the last wall-clock time that a majority of the nodes confirmed (`clock_skew.rs`), plus the monotonic
+//! time since then. So if a wall clock is stepped, log time follows only once a majority confirms the new time, and no
+//! write waits for that. Each node keeps its own log time, and continues from the timestamps of earlier leaders.
 //!
-//! Log time that is ahead, because a majority's clocks were wrong and then set right, runs a tenth slower until the
-//! clocks have caught up. A pending transfer then lasts up to a tenth longer; if log time stood still, none would
-//! expire.
+//! Log time can be ahead if a majority's clocks were wrong and were then corrected. It is then slewed: it runs 10%
+//! slower until the wall clocks have caught up. Pending transfers last about 10% longer meanwhile, whereas stopping the
+//! clock would keep them from expiring at all.
 //!
 //! Invariants
-//! * Log time never goes back behind an applied entry, and from there never runs slower than nine tenths of the
-//!   monotonic clock.
-//! * All times are arguments: nothing here reads a clock.
+//! * Log time is never earlier than an applied entry's timestamp, and advances from there at no less than 90% of the
+//!   monotonic clock's rate.
+//! * This module reads no clock. All times are arguments.
 //!
-//! Not here: the order of entries, which applying enforces (`proto::batch`).
+//! Not here: keeping the timestamps of entries in order, which is enforced when they are applied (`proto::batch`).
 
 use jangbu_proto::batch::TIME_MAX;
 

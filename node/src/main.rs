@@ -1,4 +1,4 @@
-//! `jangbud`: the command line, the log, signals, panics and exit codes of the node process.
+//! The entry point of `jangbud`: the command line, logging, signals, the panic hook and exit codes.
 //!
 //! Not here: the node itself (`node.rs`).
 

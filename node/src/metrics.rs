@@ -1,11 +1,12 @@
-//! Every metric: its name, its unit, its meaning.
+//! Defines all Prometheus metrics of a node, with their names, units and descriptions.
 //!
-//! Names follow Prometheus: base units, `_total` for counters. Labels have few values: never an account or an id.
-//! Statistics that other modules keep (Raft's indexes, the store's sizes) are read on each scrape.
+//! Names follow the Prometheus conventions: base units, and `_total` for counters. Labels have low cardinality, and
+//! never contain an account or an id. Statistics that other modules keep, such as Raft's indexes and the store's sizes,
+//! are read on each scrape.
 //!
 //! Invariants
-//! * One registry per node: several nodes in one process (a simulation) never share a number.
-//! * Each metric is listed in `docs/reference/metrics.md`, with what to do about it (`tests/in_process/metrics.rs`
+//! * Each node has its own registry, so the nodes of a simulation, which run in one process, never share a metric.
+//! * Each metric is listed in `docs/reference/metrics.md`, with advice for operators (`tests/in_process/metrics.rs`
 //!   checks that).
 //!
 //! Not here: the port that serves them (`monitoring.rs`), alerts (`ops/deploy`).

@@ -5,17 +5,18 @@
 //! /livez              200 while the process runs; depends on no other node
 //! /readyz[?verbose]   200 if a linearizable read succeeds here within two seconds; otherwise 503 and the reason.
 //!                     With `verbose`, each check is listed with its time in milliseconds
-//! /readyz/payments    200 if payments get through from here; otherwise 503 and the reason
-//! /readyz/stale       200 if a balance can be read here with its age, also without a quorum
+//! /readyz/payments    200 if writes through this node succeed; otherwise 503 and the reason
+//! /readyz/stale       200 if this node can serve stale reads with a known staleness, even without a quorum
 //! ```
 //!
 //! This port opens before the node loads its state. Until the node serves, `/livez` answers 200, and every other path
 //! answers 503 with "it is loading its state".
 //!
 //! Invariants
-//! * Liveness never waits for a state to load: a restart would only begin the loading again.
-//! * Liveness never depends on other nodes: restarting nodes because a quorum is lost makes it worse.
-//! * Callers aren't authenticated, so connections are few and short, and a new one replaces an old one (`config.rs`).
+//! * Liveness never waits for the state to load, because a restart would only start the load again.
+//! * Liveness never depends on other nodes, because restarting nodes after a loss of quorum makes the outage worse.
+//! * Callers aren't authenticated, so connections are limited in number and duration. At the limit, a new connection
+//!   replaces an old one (`config.rs`).
 
 use std::{
     fmt::Display,

@@ -1,8 +1,8 @@
 //! The lifecycle of a node: opens its store and its ports, serves, drains and stops.
 //!
 //! ```text
-//! start ─► monitoring and peer ports open ─► state is loaded ─► members are asked ─► client ports open ─► Raft runs
-//! stop ─► not ready any more ─► leadership transferred ─► client port closes, its calls end ─► tasks, Raft, store
+//! start ─► open monitoring and peer ports ─► load the state ─► poll the members ─► open client ports ─► run Raft
+//! stop ─► report not ready ─► transfer the leadership ─► close client port, finish calls ─► stop tasks, Raft, store
 //! ```
 //!
 //! Clients are served until the leadership has moved: their requests are forwarded to the new leader.
@@ -11,14 +11,16 @@
 //! port stays open meanwhile.
 //!
 //! Invariants
-//! * The ports for clients are closed while the accounts are loaded, so clients turn to another node at once.
-//! * The peer port accepts connections from the start: `jangbu recover` and `jangbu skip-entry` tell by it that a
-//!   member runs, and must not take a loading node for a stopped one.
-//! * Before a node votes, acknowledges or serves anything, it asks its members whether its cluster was superseded.
-//! * Raft campaigns only when all ports are open.
-//! * When Raft or the store can't be trusted any more, [`Node::serve`] closes all ports at once and returns the cause.
-//!   A node that listens but can't commit is worse than one that is gone.
-//! * Missing files cause no exit and no reopening until they return, because the open files may be the only copy.
+//! * The client ports are closed while the accounts are being loaded, so clients fail over to another node immediately.
+//! * The peer port accepts connections from the start. `jangbu recover` and `jangbu skip-entry` use it to detect a
+//!   running member, and must not mistake a loading node for a stopped node.
+//! * Before a node votes, acknowledges or serves anything, it asks the other members whether a disaster recovery has
+//!   replaced its cluster.
+//! * The node starts an election only when all its ports are open.
+//! * When Raft or the store fails, [`Node::serve`] immediately closes all ports and returns the cause. A node that
+//!   accepts connections but can't commit is worse than a node that is down.
+//! * While data files are missing, the node neither exits nor reopens its store, because its open descriptors may hold
+//!   the only copy.
 //!
 //! Not here: signals and files (`main.rs`).
 

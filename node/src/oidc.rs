@@ -5,10 +5,11 @@
 //! ```
 //!
 //! Invariants
-//! * The node fetches nothing. It reads each provider's keys from a file.
-//! * A token stops working when it expires or its key leaves the file, even if it is cached or has opened a stream.
-//! * Invalid tokens use up only the limit of their own connection, and never enter the cache.
-//! * The cache holds the hashes of tokens, and no error or log record repeats a token.
+//! * The node never contacts a provider. It reads each provider's keys from a file.
+//! * A token stops working when it expires or its key is removed from the file, even if the token is cached or has
+//!   opened a stream.
+//! * Invalid tokens count only against their own connection's limit on refused tokens, and are never cached.
+//! * The cache holds only hashes of tokens, and no error message or log record contains a token.
 //!
 //! Not here: the format and the signature (`lib/jwt`), the reasons (`docs/internals/decisions/0044-oidc.md`).
 

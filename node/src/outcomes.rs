@@ -1,6 +1,6 @@
 //! Records what clients experience at this node: whether their writes succeed, and whether they can authenticate.
 //!
-//! A node can be ready while every payment fails, for reasons that no check of the node's own state foresees. So
+//! A node can report itself as ready while every payment fails, for reasons that its own health checks can't detect. So
 //! `jangbu cluster health` and the alerts also evaluate the outcomes of calls, summed over all nodes.
 //!
 //! ```text

@@ -1,26 +1,27 @@
-//! Connections to the other nodes.
+//! Manages this node's connections to the other nodes, and the RPCs that it sends over them.
 //!
 //! ```text
-//! network                      openraft's network
-//! append, heartbeat            entries and heartbeats
-//! snapshot_sender, _receiver   snapshots, for a replica that is too far behind for entries
-//! envelope                     checks both ends of each call
-//! convert, errors              openraft's types to messages and back, and its errors
-//! link_health                  longer timeouts on a slow link, and calls that a leader fails to serve
-//! lost_entries                 detects a follower whose disk went back in time
-//! read_replica                 checks the responses of a read replica, which isn't trusted
-//! newcomers                    whether an unknown caller may be a member
-//! member_addresses             resolves the members' names in advance
+//! network                      implements openraft's network traits
+//! append, heartbeat            send entries and heartbeats
+//! snapshot_sender, _receiver   transfer snapshots to a replica that is too far behind for the log
+//! envelope                     checks the identities of both ends of each call
+//! convert, errors              convert between openraft's types and messages, and map errors
+//! link_health                  extends timeouts on a slow link, and tracks calls that a leader fails to serve
+//! lost_entries                 detects a follower whose disk was rolled back
+//! read_replica                 validates the responses of a read replica, which isn't trusted
+//! newcomers                    decides whether an unknown caller may be a new member
+//! member_addresses             resolves the members' host names in advance
 //! ```
 //!
-//! There are three connections per peer, so that a vote or a heartbeat never waits behind megabytes: `append` for
-//! entries and for forwarded requests (those two flow in opposite directions), `control` for everything small,
-//! `snapshot` for bulk data.
+//! There are three connections per peer, so that a vote or a heartbeat never waits behind bulk data. `append` carries
+//! entries and forwarded requests, which flow in opposite directions. `control` carries small messages, and `snapshot`
+//! carries snapshots.
 //!
 //! Invariants
-//! * With TLS, the node at the other end has proved to be the intended one.
-//! * A connection leads to the address in the newest membership, even if a task holds the connection for long.
-//! * An address at which an operator has located a member takes precedence, until the member's address in the
+//! * With TLS, the node at the other end has proved that it is the intended node.
+//! * A connection always uses the peer's address from the newest membership, even if a task has held it for a long
+//!   time.
+//! * An address that an operator has supplied for a member takes precedence, until that member's address in the
 //!   membership changes.
 //!
 //! Not here: the services that peers call (`api/peer.rs`), HTTP/2, keepalives and reconnecting (`transport`).

@@ -1,13 +1,14 @@
-//! The client operations, whatever the protocol: authorize, admit, then write through the log or read the state.
+//! The protocol-independent implementation of the client operations: authorizes and admits each call, and then writes
+//! through the Raft log or reads the state.
 //!
-//! A protocol authenticates the caller, decodes the request and encodes the response (`api` does so for gRPC).
+//! The gRPC and HTTP layers (`api`) authenticate the caller, decode the request and encode the response.
 //!
 //! Invariants
-//! * A caller changes nothing in a ledger that it wasn't granted, and sees its records as if they didn't exist.
-//! * Each event of a write is allowed by a role of its caller, whichever protocol brought it.
+//! * A caller can't change a ledger that it wasn't granted, and that ledger's records appear not to exist.
+//! * Each account or transfer in a write must be allowed by one of the caller's roles, on every protocol.
 //! * A write is queued only if its credential is still valid after its body has arrived and it was admitted.
-//! * Once a write is executed, its only error is "outcome unknown".
-//! * A read is answered only if its credential is still valid after the state was read.
+//! * Once a write is executed, the only error that it can return is "outcome unknown".
+//! * A read returns its result only if its credential is still valid after the state was read.
 //!
 //! Not here: what a caller may do (`authorization.rs`), which calls are admitted (`limits.rs`), the accounting rules
 //! (`ledger`).

@@ -6,10 +6,10 @@
 //! STOPPING=1    the process was told to stop, and drains
 //! ```
 //!
-//! Each is one datagram to the socket that NOTIFY_SOCKET names. Without one, nothing is sent.
+//! Each notification is one datagram to the socket in NOTIFY_SOCKET. If that variable isn't set, nothing is sent.
 //!
 //! Invariants
-//! * Sending never blocks: a datagram for which the socket has no space is lost, and the next one follows.
+//! * Sending never blocks. If the socket's buffer is full, the datagram is dropped.
 //!
 //! Not here: readiness for clients (`health.rs`). A node without a quorum counts as started.
 

@@ -1,15 +1,16 @@
 //! Loads this node's TLS certificates and keys, and reloads them when their files change.
 //!
 //! ```text
-//! tls.client.*   shown to clients; accepts certificates of the clients' CA
-//! tls.peer.*     shown to nodes, as caller and as server; accepts certificates of the nodes' CA
+//! tls.client.*   presented to clients; accepts certificates from the clients' CA
+//! tls.peer.*     presented to other nodes, as TLS client and as server; accepts certificates from the nodes' CA
 //! ```
 //!
 //! Invariants
-//! * A node whose peer certificate isn't of its own cluster and id doesn't start.
-//! * The peer certificate at the start decides whether the node is a read replica. New files can't change that.
-//! * A node whose certificate has expired does start, and says so: no other node or client accepts it, so it does no
-//!   harm, and it is back as soon as the files are replaced, or the machine's clock is right.
+//! * A node doesn't start if its peer certificate was issued for another cluster or node id.
+//! * The peer certificate at startup determines whether the node is a read replica. A reload can't change that.
+//! * A node with an expired certificate does start, and reports the problem. That is harmless, because no peer or
+//!   client accepts the certificate. The node recovers as soon as the files are replaced or the machine's clock is
+//!   corrected.
 //! * New files apply to new connections. The removal of a CA also applies to open connections.
 //! * New files that can't be used, or that clients or peers would refuse, are ignored, and the old files stay in use
 //!   (`lib/transport/src/tls/credentials.rs`).

@@ -8,12 +8,12 @@
 //! ```
 //!
 //! Invariants
-//! * With tracing off, a call pays for one check of an empty option. With tracing on, there are spans for a call and
-//!   for its part of an entry, never for a single transfer.
-//! * No task waits for a collector. Ended spans enter a bounded queue, which a separate thread empties. Spans that
-//!   don't fit are lost.
-//! * A span holds methods, sizes, log indexes and codes; no account, no amount, no transfer id and no caller.
-//! * No decision depends on tracing, and a simulation runs without it.
+//! * With tracing off, the overhead per call is one check of an `Option`. With tracing on, spans cover a call and its
+//!   part of a log entry, never an individual transfer.
+//! * No task waits for the collector. Finished spans enter a bounded queue, which a separate thread drains. Spans are
+//!   dropped when the queue is full.
+//! * A span contains methods, sizes, log indexes and status codes, but no account, amount, transfer id or caller.
+//! * No behaviour depends on tracing, and simulations run without it.
 //!
 //! Not here: the phases of a write (`group/write/trace.rs`), what is measured of all calls (`metrics.rs`).
 

@@ -1,11 +1,12 @@
-//! Reads a client's token from its headers, and authenticates the calls on the peer port.
+//! Extracts a client's token from the request headers, and authenticates calls on the peer (node-to-node) port.
 //!
 //! Invariants
-//! * Every request of the client port, and every forwarded one, carries an [`Authorization`].
-//! * Only a node can call the peer port, and only a member can name another caller than itself.
-//! * The peer port serves `cluster.v1.Peer`, `Identify` and `FORWARDED_CALLS`, and nothing else.
-//! * A read replica gets only `READ_REPLICA_CALLS`. Its certificate decides that, whatever the membership says.
-//! * The peer port refuses a removed or unknown node before it reads the node's message, which may be large.
+//! * Every request on the client port, and every forwarded request, carries an [`Authorization`].
+//! * Only a node can call the peer port, and only a cluster member can make a call on behalf of another caller.
+//! * The peer port serves only `cluster.v1.Peer`, `Identify` and `FORWARDED_CALLS`.
+//! * A read replica may make only `READ_REPLICA_CALLS`. Its certificate identifies it as a read replica, regardless of
+//!   the membership.
+//! * The peer port refuses a removed or unknown node before reading its message, which may be large.
 //!
 //! Not here: the client ports (`client_gate.rs`), what a caller may do (`authorization.rs`).
 

@@ -1,23 +1,26 @@
-//! Streams this node's newest snapshot and its log to a backup, and its snapshot to a peer that repairs its state.
+//! Streams this node's newest snapshot and its Raft log to a backup client. A peer that repairs its state also
+//! downloads the snapshot this way.
 //!
 //! ```text
-//! ReadSnapshot   (nothing) -> manifest          file, offset -> piece piece … end          file, offset -> …
-//! ReadLog        after an entry -> entries … the state's mark,  entries … mark,  …
+//! ReadSnapshot   (nothing) -> manifest          file, offset -> chunk chunk … end          file, offset -> …
+//! ReadLog        last entry that the client has -> entries … mark,  entries … mark,  …
 //! ```
 //!
-//! A slow client slows only itself: no more than its flow-control window is sent, and a piece is read from disk when
-//! the one before it has gone.
+//! A *mark* identifies the replica's state after the preceding entries, so that a restore can verify its result.
+//!
+//! A slow client delays only itself. The node sends no more than the client's flow-control window, and reads a chunk
+//! from disk only after the previous chunk was sent.
 //!
 //! Invariants
-//! * Only applied entries are sent: they are committed, and the mark behind them identifies this replica's state there.
+//! * Only applied entries are sent, so every entry in a backup is committed.
 //! * The log is sent without a gap. The call fails if needed entries were purged, or if this log has a different entry
 //!   at the index of the client's last entry.
-//! * A stream ends with the status OK only if its work has succeeded, however late the client reads it.
-//! * A client that makes no progress is disconnected: the snapshot that it reads takes space on this disk.
-//! * While a client reads a snapshot, the next snapshot is postponed: it would purge the log that the client needs
-//!   next.
-//! * A purge spares the entries that a client of the log hasn't got yet, as long as the disk has room for them.
-//! * Nothing that was read after the caller's credential has expired or was revoked is sent.
+//! * A stream ends with the status OK only if it has succeeded, however late the client reads it.
+//! * A client that makes no progress is disconnected, because the snapshot that it reads occupies disk space.
+//! * While a client reads a snapshot, the next snapshot is postponed, because it would purge the entries that the
+//!   client needs next.
+//! * A purge retains the entries that a client of the log hasn't received yet, as long as the disk has room for them.
+//! * Data that was read after the caller's credential expired or was revoked is never sent.
 //!
 //! Not here: when a snapshot is taken (`group/snapshot_schedule.rs`), where a backup is stored (`ops`).
 

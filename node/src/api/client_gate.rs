@@ -1,5 +1,5 @@
-//! Checks the headers of a client's call, for gRPC and HTTP alike: its credential, its rate, and the cluster that it
-//! names. Records each refusal among the clients' outcomes.
+//! Checks the headers of a client's gRPC or HTTP call: the credential, the rate limit and the cluster id. Records each
+//! refusal in the client outcome statistics (`outcomes.rs`).
 //!
 //! Not here: the checks themselves (`authorization.rs`, `cluster_check.rs`).
 

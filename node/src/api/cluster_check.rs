@@ -1,6 +1,6 @@
-//! Refuses a client's request that names another cluster than this node's (`jangbu_proto::cluster_id`).
+//! Refuses a client's request if it specifies a cluster id other than this node's (`jangbu_proto::cluster_id`).
 //!
-//! The check follows the authorization, so a client learns the id only of a cluster that accepts its credentials.
+//! The check runs after authorization, so only an authorized client can learn the cluster's id.
 //!
 //! Not here: the same check between nodes (`peers/envelope.rs`).
 

@@ -1,7 +1,7 @@
-//! Sheds load before HTTP/2 and gRPC handle a call: decodes its message from the raw frames and asks the concurrency
-//! limit.
+//! Sheds load cheaply, before the HTTP/2 and gRPC libraries process a call: decodes the call's message from the raw
+//! frames, and checks it against the concurrency limit.
 //!
-//! Not here: the frames (`lib/transport/src/early_refusal.rs`), the limit (`limits/concurrency.rs`).
+//! Not here: parsing the frames (`lib/transport/src/early_refusal.rs`), and the limit (`limits/concurrency.rs`).
 
 use std::{
     sync::{Arc, Mutex},

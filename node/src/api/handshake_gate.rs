@@ -1,7 +1,7 @@
-//! Connects the ports for clients to the concurrency limit, which decides which new connections get a handshake.
+//! An adapter that lets the concurrency limit throttle TLS handshakes on the client ports.
 //!
-//! Not here: when handshakes are limited, and to what rate (`limits/concurrency.rs`); how connections wait for them
-//! (`lib/transport/src/accept_queue.rs`).
+//! Not here: when and how much handshakes are throttled (`limits/concurrency.rs`), and how connections are queued
+//! meanwhile (`lib/transport/src/accept_queue.rs`).
 
 use std::{sync::Arc, time::Duration};
 

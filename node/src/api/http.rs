@@ -1,14 +1,14 @@
-//! The HTTP/JSON API for clients: authorizes a request, reads its body, and measures its operation.
+//! The HTTP/JSON API for clients: authorizes each request, reads its body, runs its operation and records metrics.
 //!
 //! ```text
 //! headers ─► route ─► authorization ─► capacity ─► body ─► operation ─► JSON, or a problem (RFC 9457)
 //! ```
 //!
 //! Invariants
-//! * The body of a request that is refused by its headers, or for a full queue, is neither kept nor parsed.
-//! * Each error that a node sends has a `reason`, and says whether anything was done.
-//! * If a request's path has the id of a record or of a transaction, its error names that id.
-//! * A response repeats its request's header `jangbu-request-id`.
+//! * If a request is refused because of its headers or a full queue, its body is neither buffered nor parsed.
+//! * Every error response has a `reason`, and says whether the request may have taken effect.
+//! * If a request's path contains the id of a record or a transaction, an error response includes that id.
+//! * A response echoes the request's `jangbu-request-id` header.
 //!
 //! Not here: connections and their limits (`transport`), what the operations do (`service.rs`), what a caller may do
 //! (`authorization.rs`).

@@ -1,7 +1,7 @@
 //! gRPC's `cluster.v1.Operator`: the administrative calls of the `jangbu` command.
 //!
-//! Served on the client port. A follower forwards what only the leader can do to the leader's peer port, which serves
-//! those calls and `Identify` alone (`authentication.rs`).
+//! The service runs on the client port. A follower forwards calls that need the leader to the leader's peer port. That
+//! port serves only those calls of this service, and `Identify` (`authentication.rs`).
 //!
 //! Not here: the rules for changing a membership (`group/membership.rs`), the audit trail (`group/administration.rs`).
 

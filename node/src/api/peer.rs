@@ -1,10 +1,11 @@
-//! gRPC's `cluster.v1.Peer`: votes, log entries, snapshots, forwarded writes and read indexes between nodes.
+//! The node-to-node gRPC service, `cluster.v1.Peer`: handles votes, log entries, snapshots, forwarded writes and
+//! ReadIndex requests.
 //!
 //! Invariants
-//! * Nothing is done before the envelope of a call is checked, or for a message whose sender has been removed since
-//!   (`peers/envelope.rs`).
-//! * This replica stops for good when a leader reports that it has lost entries (`peers/lost_entries.rs`), and when a
-//!   leader's log lacks an entry that this replica knows to be committed.
+//! * A call has no effect until its *envelope*, which identifies the cluster and both nodes, is checked. A message is
+//!   refused if its sender has since been removed from the cluster (`peers/envelope.rs`).
+//! * This replica stops permanently if a leader reports that the replica has lost entries (`peers/lost_entries.rs`), or
+//!   if a leader's log is missing an entry that this replica knows to be committed.
 //!
 //! Not here: the calling side (`peers`), who may become a member (`group/membership.rs`).
 

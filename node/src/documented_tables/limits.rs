@@ -1,4 +1,5 @@
-//! The tables of limits. Each number comes from the constant that is enforced, or from a setting's default.
+//! Generates the documentation's tables of limits. Each number comes from the enforced constant, or a setting's
+//! default.
 
 use std::time::Duration;
 

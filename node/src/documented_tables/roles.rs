@@ -1,4 +1,4 @@
-//! The tables of the roles that may make each call, and send each kind of event.
+//! Generates the documentation's tables of which roles may make each call, and create each kind of account or transfer.
 
 use jangbu_ledger::TransferFlags;
 use jangbu_proto::identity::{Role, Roles};

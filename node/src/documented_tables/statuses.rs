@@ -1,6 +1,8 @@
-//! The tables of statuses. The code gives the rows, their order, and each status's number and name.
+//! Generates the documentation's tables of result statuses. The rows, their order, and each status's number and name
+//! come from the code.
 //!
-//! The explanation of a step's status is written by hand, in the page's further columns, and is kept.
+//! The table for transaction steps has extra, hand-written columns that explain each status. The generator preserves
+//! them.
 
 use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, StepStatus};
 use jangbu_proto::reason;

@@ -1,24 +1,25 @@
 //! Performs administrative actions, and records them in the audit trail, which is replicated through the log.
 //!
-//! A change of tokens, quotas, the suspension or the cluster version is one log entry, which also yields its audit
-//! record. An action that is done by other means is recorded by *notes*, usually one before the action and one after:
+//! A change of tokens, quotas, the suspension or the cluster version is one log entry, which also produces its audit
+//! record. Other actions, such as a membership change, are recorded by separate entries called *notes*, usually one
+//! before the action and one after it:
 //!
 //! ```text
-//! operator ─► leader ─► recorded as requested ─► done (`membership.rs`, …) ─► recorded with its outcome
+//! operator ─► leader ─► note: requested ─► the action (`membership.rs`, …) ─► note: outcome
 //! ```
 //!
 //! A cluster below version 2 has no audit trail, and writes no notes.
 //!
 //! Invariants
-//! * A change of the members, or an operator's transfer of the leadership, is done only after its request is recorded.
-//!   The creation of a cluster is recorded afterwards, because there is no log before.
+//! * A membership change, or a leadership transfer by an operator, runs only after its request is recorded. The
+//!   creation of a cluster is recorded afterwards, because no log exists before it.
 //! * An action on one node (drain, snapshot) and a read of the whole state (backup, export) are recorded if a quorum
-//!   commits the note in time. They are done even without a note, because they may be needed when the quorum is lost.
-//!   They aren't done if the cluster refuses the note, which is how a lagging node learns of a suspended caller.
-//! * A change of tokens or quotas is checked against the state first, and isn't proposed if the state refuses it. So
+//!   commits the note in time. Otherwise they run without a note, because they may be needed when the quorum is lost.
+//!   They don't run if the cluster refuses the note, which is how a lagging node learns that the caller is suspended.
+//! * A change of tokens or quotas is first validated against the state, and isn't proposed if it would be refused. So
 //!   the limits on a tenant's tokens also limit the administrative entries that the tenant can cause.
-//! * The cluster version is raised only when every member reports that its binary supports the new version.
-//!   Read replicas don't count: one with an older binary stops, and is replaced.
+//! * The cluster version is raised only when every member reports that its binary supports the new version. Read
+//!   replicas are exempt: a read replica with an older binary stops, and must be replaced.
 //!
 //! Not here: what the actions mean (`jangbu_control`), who may request them (`authorization.rs`).
 

@@ -1,16 +1,18 @@
-//! Delays this node's campaigns, so that an election can finish even if it takes longer than the election timeout.
+//! Backs off before this node starts an election (*campaigns*), so that an election can finish even if it takes longer
+//! than the election timeout.
 //!
-//! An election needs four syncs in sequence: the candidate and then its voters store the vote, and both do so again
-//! once it has won. On slow disks, another campaign would interrupt each election. So a node doesn't campaign:
+//! An election needs four disk syncs in sequence: the candidate and then its voters store the vote, and both do so
+//! again once the candidate has won. On slow disks, a new campaign would interrupt every election. So a node delays its
+//! campaign:
 //!
 //! * after a failed election, for a time that doubles with each further term without a commit;
 //! * after a slow sync during an election, for as long as the next node may need for its own sync;
-//! * after it has stepped down, so that it doesn't win the leadership back before its successor is ready.
+//! * after stepping down, so that it doesn't regain the leadership before its successor is ready.
 //!
 //! Invariants
-//! * No delay exceeds `DELAY_MAX`, and the node grants votes meanwhile.
+//! * No delay exceeds `DELAY_MAX`, and the node still grants votes during a delay.
 //! * The first election after a leader's failure isn't delayed, and a commit resets the backoff.
-//! * A failed pre-vote doesn't count, because it doesn't change the term. A granted vote counts.
+//! * A failed pre-vote doesn't increase the backoff, because it doesn't change the term. A granted vote does.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Assesses whether this node is fit to lead, and asks other voters for their assessments.
+//! Reports whether this node is healthy enough to be the leader (its *condition*), and fetches the same report from
+//! other voters.
 //!
 //! A leader uses these reports to decide whether it should step down (`leader_check.rs`), and which voter should
 //! succeed it (`membership/successor.rs`). Health reports use the same facts to name the cause of an outage.

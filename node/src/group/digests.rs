@@ -1,20 +1,20 @@
-//! Detects a replica whose state has diverged, by comparing its state digests with those of the voters.
+//! Detects a replica whose state has diverged, by comparing its state digests (checksums) with those of the voters.
 //!
-//! Each replica records a digest of its state at the same log indexes. This node periodically asks the other voters for
-//! their digests, and compares them at the newest index that it shares with any of them. The replies also carry each
-//! voter's clock, disk space and log position, which this task passes on.
+//! Every replica records a digest of its state at the same log indexes. This node periodically fetches the other
+//! voters' digests, and compares them at the newest index that it shares with any of them. The replies also carry each
+//! voter's clock, disk space and log position, which this task passes to other modules.
 //!
-//! Learners are asked too, but only because a recovered learner refuses the call and so stops this node
-//! (`stop_notice.rs`).
+//! Learners are polled too, for a different reason. If a learner was used to recover the cluster under a new id, it
+//! refuses the call, and that refusal stops this node (`stop_notice.rs`).
 //!
 //! Invariants
-//! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from its own. Its process
-//!   then ends, and doesn't start again until its state is rebuilt. A learner counts itself as one more voter when it
+//! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from its own: its process
+//!   exits, and doesn't start again until its state is rebuilt. A learner counts itself as one more voter when it
 //!   computes that majority.
-//! * If digests differ but no majority contradicts this replica, it logs an error and keeps running.
+//! * If digests differ but no majority contradicts this replica, the replica logs an error and keeps running.
 //!
-//! Not here: computing the digest (`ledger`), fencing (`raft-store`), judging the clocks (`clock_skew.rs`) and the disk
-//! space (`disk_space.rs`).
+//! Not here: computing the digest (`ledger`), fencing (`raft-store`), and evaluating the clocks (`clock_skew.rs`) and
+//! the disk space (`disk_space.rs`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

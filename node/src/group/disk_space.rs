@@ -1,28 +1,29 @@
 //! Tracks whether a quorum of the voters has disk space left, and checks whether a snapshot fits on this node's disk.
 //!
-//! Each node measures its own disk, and reports the result to the peers that ask for its state digests.
+//! Each node measures its own disk, and reports the result when a peer polls it (`digests.rs`).
 //!
 //! ```text
 //! disk   | used | room | reserve for open pending transfers | margin |
 //! ```
 //!
-//! Each open pending transfer will write one more event when it is posted, is voided or expires, and a low disk must
-//! not prevent that. The *reserve* is the space for those events. The *margin* covers what is written before the next
-//! report. A disk is *low* when its free space is less than the reserve and the margin together.
+//! Each open pending transfer will write one more change event when it is posted, is voided or expires, and that must
+//! remain possible when the disk is nearly full. The *reserve* is the space for those events. The *margin* covers what
+//! is written before the next report. A disk is *low* when its free space is less than the reserve plus the margin.
 //!
-//! The splits of a capture have no reserve, because a hold doesn't declare them. On a low disk they may use half of the
-//! margin, so that holds don't expire uncaptured.
+//! Capturing a transaction's hold may book additional transfers, such as fees (*splits*). They have no reserve, because
+//! a hold doesn't declare them. On a low disk they may use half of the margin, so that holds can still be captured.
 //!
 //! Invariants
 //! * No request is refused while a quorum has space. A node whose own disk is full stops when a write fails, and the
 //!   other nodes continue.
-//! * A node that has never reported, or can't measure its disk, counts as having space.
+//! * A node that has never reported, or can't measure its disk, is assumed to have space.
 //! * The last report of an unreachable node stays valid, because the node may have stopped with a full disk.
-//! * New pending transfers count from the moment they are admitted. Otherwise those that are admitted between two
-//!   reports could need more space than the margin has.
-//! * Splits count from the moment they are admitted, too. A report bounds the length of the journal, so what any node
-//!   has booked since the report counts as well.
-//! * An event takes its space only when it is flushed. So a low disk doesn't offer the space of unflushed events again.
+//! * New pending transfers count from the moment they are admitted. Otherwise the transfers that are admitted between
+//!   two reports could exceed the margin.
+//! * Splits also count from the moment they are admitted. A report implies a maximum length of the journal of change
+//!   events, so the events that any node has booked since the report count too.
+//! * An event occupies disk space only once it is flushed. So on a low disk, the space that unflushed events will need
+//!   counts as used.
 //!
 //! Not here: asking the other nodes (`digests.rs`), which requests are refused (`quotas.rs`), purging the log before
 //! the disk is low (`snapshot_schedule.rs`).

@@ -1,6 +1,7 @@
 //! Starts an election as soon as the leader's process has died, without waiting for the leader's lease to expire.
 //!
-//! The *lease* is the time after a message from the leader in which a follower refuses to vote for another node.
+//! The *lease* is the period after each message from the leader during which a follower refuses to vote for another
+//! node.
 //!
 //! ```text
 //! a connection to the peer port ends

@@ -1,6 +1,7 @@
-//! Measures in time how far one log index trails another.
+//! Measures how far one log index trails another, as a duration rather than a number of entries.
 //!
-//! A lag in entries says little: an idle node can be stuck one entry behind, and a busy node is always far behind.
+//! A lag in entries is misleading: an idle node can be stuck only one entry behind, whereas a healthy busy node is
+//! always many entries behind.
 
 use std::time::Duration;
 

@@ -1,13 +1,14 @@
-//! Detects a leader that holds the cluster back, whatever the cause, by comparing it with the other voters.
+//! Detects a leader that slows the cluster down, whatever the cause, by comparing it with the other voters.
 //!
-//! The leader asks the voters for their conditions once in each election timeout. It should step down in two cases:
+//! The leader polls the voters for their status (`condition.rs`) once per election timeout. It should step down in two
+//! cases:
 //!
-//! * It stays behind: in over a third of the rounds, it has yet to sync or apply what another voter had applied in an
-//!   earlier round.
-//! * A majority of the voters can't forward requests to it, although the leader itself has no backlog.
+//! * The leader lags persistently: in more than a third of the polls, it hasn't yet synced or applied the entries that
+//!   another voter had already applied at an earlier poll.
+//! * A majority of the voters can't forward requests to the leader, although the leader has no backlog.
 //!
 //! Invariants
-//! * A delay that all voters share is no reason to step down. Overload, large entries and equally slow disks cause
+//! * A delay that affects all voters never causes a step-down. Overload, large entries and equally slow disks cause
 //!   such delays.
 //!
 //! Not here: a leader that can't commit (`watchdog.rs`) or commits slowly (`slow_leader.rs`), the transfer of the

@@ -1,4 +1,4 @@
-//! Publishes which node leads, as far as this node knows.
+//! Publishes this node's view of which node is the leader.
 //!
 //! One task reduces openraft's metrics to a [`Leadership`], which changes only with the term, the leader or the
 //! leader's details. Other tasks watch that value, and so aren't woken by unrelated changes of the metrics.

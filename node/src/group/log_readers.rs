@@ -1,4 +1,4 @@
-//! Tracks how far each backup has read this node's log, so that a purge can spare the entries that a backup still
+//! Tracks how far each backup has read this node's log, so that a purge can retain the entries that a backup still
 //! needs.
 //!
 //! Not here: sending the log (`api/backup.rs`), and the limit on the log that is kept (`snapshot_schedule.rs`).

@@ -2,11 +2,11 @@
 //! transfers the leadership.
 //!
 //! A node joins as a learner, receives the state, and can be promoted to a voter when it has caught up. Several nodes
-//! can be added or promoted in one change. So a cluster can grow from three voters to five without stopping at four,
-//! which tolerate no more failures than three.
+//! can be added or promoted in one change. So a cluster can grow directly from three voters to five, which is useful
+//! because four voters tolerate no more failures than three.
 //!
-//! Each operation that takes an address first asks the node there for its id and its *incarnation*, which identifies
-//! its data directory.
+//! Each operation that takes an address first asks the node at that address for its id and its *incarnation*, a random
+//! id of its data directory.
 //!
 //! Invariants
 //! * A node id is never used twice. Raft couldn't tell the new node from the old one, and would rely on votes and
@@ -20,8 +20,8 @@
 //! * Before the voters change, each promoted node, a majority of the old voters and a majority of the new voters have
 //!   answered a heartbeat that was sent after the call began. A change without those majorities would stop all writes,
 //!   and couldn't be undone.
-//! * A member's address changes only if that member answers at the new address, and no other process answers for it at
-//!   the old address. Two processes with one id could vote twice, and so elect two leaders.
+//! * A member's address changes only if that member responds at the new address, and no other process with its id
+//!   responds at the old address. Two processes with one id could vote twice, and so elect two leaders.
 //! * A node's certificate decides whether it is a read replica. A read replica never becomes a voter.
 //!
 //! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a node learns that it was removed

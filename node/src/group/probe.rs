@@ -1,11 +1,12 @@
-//! Measures how fast a quorum would be with this node as its leader.
+//! Estimates the commit latency that the cluster would have with this node as its leader.
 //!
-//! A *probe* sends a large message to the other voters, which echo it together with their recent sync times. An echo
-//! needs neither Raft nor a disk, so a backlog of entries doesn't delay it. Round trips of small messages are no
-//! substitute. If all links are equally slow, only the leader's links have a queue. And a link that drops its excess
-//! has no queue at all.
+//! A *probe* sends a large message to the other voters, which echo it together with their recent disk sync times. An
+//! echo involves neither Raft nor a disk, so a backlog of entries doesn't delay it.
 //!
-//! Not here: when to probe, and what follows from the result (`slow_leader.rs`).
+//! Small pings would be misleading. If all links have equally low bandwidth, only the leader's links have a queue, so
+//! the other nodes would look faster. A link that drops excess traffic has no queue at all, and would look healthy.
+//!
+//! Not here: when to probe, and acting on the result (`slow_leader.rs`).
 
 use std::{collections::BTreeSet, future::ready, sync::Arc, time::Duration};
 

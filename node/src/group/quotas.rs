@@ -1,8 +1,8 @@
-//! Refuses new accounts and transfers, before they are proposed, if they exceed a quota or no quorum has disk space.
+//! Enforces quotas and the disk space limit: refuses new accounts and transfers before they are proposed to Raft.
 //!
 //! An *event* is one account or transfer in a request. A retried event creates nothing, and must get its usual reply
-//! even at a limit. So the ids of a request that may exceed a limit are looked up first. The same holds for the
-//! steps of transactions and their keys (`quotas/steps.rs`). The limit on an OIDC provider's authors works like a quota
+//! even at a limit. So if a request may exceed a limit, its ids are looked up first. The keys of transaction steps are
+//! treated likewise (`quotas/steps.rs`). The limit on the number of an OIDC provider's users also works like a quota
 //! (`quotas/authors.rs`).
 //!
 //! ```text
@@ -13,9 +13,9 @@
 //!                                                        └ all are refused ──────────► error; nothing is written
 //! ```
 //!
-//! The node that receives a request decides by the usage on its own replica. That usage lacks the requests in flight,
-//! and the entries that were committed within [`STALENESS_MAX`] but aren't applied here yet. So a quota can be exceeded
-//! by that much.
+//! The node that receives a request checks it against the usage on its own replica. That usage excludes the requests in
+//! flight, and the entries that were committed within [`STALENESS_MAX`] but aren't applied here yet. So a quota can be
+//! exceeded by that much.
 //!
 //! Invariants
 //! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.

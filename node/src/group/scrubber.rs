@@ -1,15 +1,16 @@
-//! Verifies all stored data in the background, at a bounded rate. Nothing else reads old data regularly.
+//! Scrubs all stored data: verifies it in the background at a limited rate, because nothing else reads old data
+//! regularly.
 //!
 //! ```text
 //! damage in              remedy
 //! the state              a repair (`repair.rs`)
 //! only the snapshot      a new snapshot
 //! an applied log entry   a new segment and a new snapshot, and a purge of all earlier segments
-//! a lost log segment     the same, without waiting for a pass
+//! a lost log segment     the same, without waiting for the next scrubbing pass
 //! ```
 //!
-//! When a peer refuses this node's snapshot, a pass runs immediately and at full speed, because the peer is waiting.
-//! Each peer can cause only a few such passes (`peers/refusals.rs`).
+//! When a peer rejects this node's snapshot, a scrubbing pass runs immediately and at full speed, because the peer is
+//! waiting. Each peer can trigger only a few such passes (`peers/refusals.rs`).
 //!
 //! Not here: reading the state (`raft-store/src/reader/scrub.rs`).
 

@@ -1,14 +1,14 @@
-//! Transfers the leadership to a fitter voter while this node is draining, has a wrong clock or a damaged state, or
-//! holds the cluster back.
+//! Transfers the leadership to a healthier voter when this node is draining, has a wrong clock or a damaged state, or
+//! is slowing the cluster down.
 //!
 //! Such a node can still win an election, because it may be the only available node that has all committed entries. It
-//! then transfers the leadership again, once another voter has caught up.
+//! then transfers the leadership again once another voter has caught up.
 //!
-//! A leader with the setting `avoid_leadership` works well, so it transfers the leadership only rarely, and only to a
-//! voter that has been fit for a while.
+//! A leader with the setting `avoid_leadership` is otherwise healthy, so it attempts a transfer only rarely, and only
+//! to a voter that has been healthy for a while.
 //!
 //! Invariants
-//! * The successor is fitter than this node, so two unfit nodes never pass the leadership back and forth.
+//! * The successor is healthier than this node, so two unhealthy nodes never pass the leadership back and forth.
 //!
 //! Not here: detecting a wrong clock (`clock_skew.rs`) or a slow leader (`leader_check.rs`), the transfer of the
 //! leadership at shutdown (`node.rs`).

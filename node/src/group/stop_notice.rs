@@ -1,18 +1,20 @@
-//! Stops this node when it learns that it was removed from the cluster, or that a recovery has superseded the cluster.
+//! Stops this node when it learns that it was removed from the cluster, or that its cluster was *superseded*: replaced
+//! by a new cluster in a disaster recovery.
 //!
-//! A removed node may never find its removal in its own log, because the leader stops sending it entries. When it next
-//! calls a peer, as for a vote, the peer refuses and names the committed membership that excludes the node. The node
-//! then exits. It also exits if it has applied its own removal.
+//! A removed node may never see its removal in its own log, because the leader stops sending it entries. When the node
+//! next calls a peer, for example to request a vote, the peer refuses and returns the committed membership that
+//! excludes the node. The node then exits. It also exits if it applies its own removal.
 //!
-//! The survivor of a recovery has a new cluster id, and names its old one when it refuses a peer. A running node gets
-//! that refusal at the latest when it next polls its members (`digests.rs`). A starting node asks them before it takes
-//! part in the cluster ([`ask_before_start`]), or two old nodes could acknowledge a payment before they find out.
+//! A recovered node has a new cluster id, and includes the old id when it refuses a peer. A running node of the old
+//! cluster gets that refusal no later than its next poll of the members (`digests.rs`). A starting node polls them
+//! before it participates ([`ask_before_start`]), because two old nodes could otherwise acknowledge a payment first.
 //!
 //! Invariants
-//! * A notice of removal ends this node only if it comes from the same cluster, and names a committed membership that
-//!   is newer than every membership in this node's log. A removal is final, because node ids are never used again.
-//! * A notice that the cluster was superseded ends this node only if it comes from one of this node's own voters or
-//!   learners. With TLS, the connection has proved that. Terms don't matter, because the old cluster may have gone on.
+//! * A notice of removal stops this node only if it comes from the same cluster, and cites a committed membership that
+//!   is newer than every membership in this node's log. A removal is final, because node ids are never reused.
+//! * A notice that the cluster was superseded stops this node only if it comes from a voter or learner in this node's
+//!   membership. With TLS, the connection proves that. Raft terms aren't compared, because the old cluster may have
+//!   continued to hold elections.
 //!
 //! Not here: where the notices come from (`peers/envelope.rs`).
 

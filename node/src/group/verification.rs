@@ -1,9 +1,9 @@
 //! Verifies this replica's state at a caller's request.
 //!
-//! A verification recounts the accounts and events of the state as of one log index. A deep verification also reads
-//! everything that is stored, to find damage on the disk.
+//! A verification recomputes the state's digest (checksum) from the accounts and change events, as of one log index. A
+//! deep verification also reads all stored data, to find damage on the disk.
 //!
-//! Not here: how many verifications may run (`limits/verifications.rs`), the recount itself
+//! Not here: how many verifications may run (`limits/verifications.rs`), and the computation itself
 //! (`raft-store/src/reader/verify.rs`).
 
 use std::{pin::pin, time::Duration};

@@ -1,4 +1,4 @@
-//! Tracks how much of the log each other voter has, so that a purge can spare the entries that an absent voter needs.
+//! Tracks how much of the log each other voter has, so that a purge can retain the entries that an offline voter needs.
 //!
 //! Followers track the positions too, because any of them may be the leader when the absent voter returns.
 //!

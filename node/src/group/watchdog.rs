@@ -1,5 +1,5 @@
-//! Detects partial failures: stalled commits, a stalled log sync, a lost quorum and unreachable voters. Logs each when
-//! it begins, with its consequence.
+//! Detects partial failures: stalled commits, a stalled log sync, a lost quorum and unreachable voters. Logs each
+//! failure when it begins, and makes a leader that can't commit give way to another node.
 //!
 //! **Stalled commits.** Heartbeats and votes are small and have their own connection. So a fault can block entries
 //! while heartbeats still arrive: a path that loses large packets, a firewall that blocks new connections, or an
@@ -12,9 +12,9 @@
 //! heartbeats ([`Common::is_silent`]), so that the followers start an election. If they elect no other node in time,
 //! the leader resumes with twice the timeout, up to a limit. A commit resets the timeout.
 //!
-//! **A voter that catches up.** If the quorum needs that voter, its progress postpones the silence. But a majority
-//! that needs no copying may exist out of the leader's sight, so the silence is postponed only for a limited time. The
-//! leader refuses pre-votes meanwhile, so that only a majority without it can interrupt the copying.
+//! **A voter that is catching up.** If the quorum needs that voter, the leader stays active while the voter makes
+//! progress. This lasts only for a limited time, because an up-to-date majority may exist that the leader can't reach.
+//! Meanwhile the leader refuses pre-votes, so that only a majority without the leader can interrupt the catch-up.
 //!
 //! openraft's leadership transfer isn't used for this, because it can't be cancelled. After a failed transfer, the
 //! leader would refuse writes until the next election.

@@ -1,4 +1,4 @@
-//! Writes clients' requests through the replicated log, here or at the leader.
+//! The write path: appends clients' requests to the Raft log, either directly or by forwarding them to the leader.
 //!
 //! ```text
 //! requests ─► batcher ─► one entry ─┬─► proposer ─► Raft ─► StateMachine::apply_requests   (this node leads)

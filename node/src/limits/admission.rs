@@ -1,4 +1,4 @@
-//! The entry points of admission: one for a write, and one for a read. The head of `limits.rs` lists their stages.
+//! The entry points of admission control, for writes and for reads. `limits.rs` lists the stages of each.
 
 use std::sync::Arc;
 

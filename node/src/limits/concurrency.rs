@@ -1,32 +1,35 @@
-//! An adaptive limit on concurrent work for clients: it admits only requests that can meet the latency target.
+//! An adaptive concurrency limit for clients' calls, which admits only as much work as can meet a latency target.
 //!
-//! By Little's law, work in progress = work done per second × the time that it takes. So the limit falls while
-//! responses take longer than a target, and rises while they are faster. It follows the machine, the mix of calls and
-//! everything else that runs there, and has no setting.
+//! By Little's law, work in progress = throughput × latency. So the limit decreases while responses take longer than
+//! the target, and increases while they are faster. It adapts to the machine, the mix of calls and other processes on
+//! the machine, and needs no configuration.
+//!
+//! A call can be refused at two points. The first is much cheaper:
 //!
 //! ```text
-//! call ─► its frames: reserve ─► HTTP/2, gRPC ─► the service: start ─► answer
-//!            └► refused for little CPU time          └► refused for a third of what the call costs
+//! call ─► raw frames: reserve ─► HTTP/2, gRPC ─► the service: start ─► response
+//!            └► a refusal is cheap                  └► a refusal costs a third as much as serving the call
 //! ```
 //!
-//! Hundreds of calls are read at once, long before the first of them starts. Without reservations all of them would
-//! pass, and be refused at the higher price. The same measurements slow down connections whose calls are refused
-//! ([`ConcurrencyLimit::pause`]), and new connections ([`ConcurrencyLimit::admit_connection`]).
+//! Hundreds of calls are read from the network together, long before the first of them starts. So the first check
+//! *reserves* capacity. Otherwise all these calls would pass it, and be refused at the more expensive point. The same
+//! measurements throttle connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new connections
+//! ([`ConcurrencyLimit::admit_connection`]).
 //!
-//! A batch or an HTTP/1.1 call that finds no capacity waits briefly (`waiting`). Other calls are refused immediately.
+//! If there is no capacity, a batch or an HTTP/1.1 call waits briefly (`waiting`). Other calls are refused immediately.
 //!
 //! Terms
 //! * A call is *admitted* once it has a reservation or has started. It has *started* once it has reached the service.
 //! * *Work* is counted in the units of `Demand`. A *tick* is the interval after which the limit is adjusted.
 //!
 //! Invariants
-//! * Some work of each class is always admitted, however many calls arrive (`shares`).
-//! * The limit doesn't fall while no write ends (no leader, a disk that hangs). The backlog afterwards may lower it for
-//!   a moment.
-//! * The time that a write takes without load, because of distance or slow disks, doesn't lower the limit.
+//! * Some work of each class of calls is always admitted, however many calls arrive (`shares`).
+//! * The limit doesn't decrease while no write completes, as without a leader or with a stalled disk. The backlog
+//!   afterwards may lower it briefly.
+//! * The latency that a write has without load, because of distance or slow disks, doesn't lower the limit.
 //!
-//! Not here: what a call's frames show (`api/early_refusal.rs`), the limit on the memory of queued writes
-//! (`limits/write_capacity.rs`). Why it is done so: docs/internals/decisions/0021-overload.md.
+//! Not here: decoding the raw frames (`api/early_refusal.rs`), and the limit on the memory of queued writes
+//! (`limits/write_capacity.rs`). The rationale is in docs/internals/decisions/0021-overload.md.
 
 mod handshake_bucket;
 mod handshakes;

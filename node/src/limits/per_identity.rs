@@ -1,4 +1,4 @@
-//! Limits how many long calls of one kind each identity may have open on this node.
+//! Limits how many long-running calls of one kind, such as long polls, each identity may have open on this node.
 //!
 //! Not here: an identity's calls per second (`authorization.rs`), the load of the whole node (`limits/concurrency.rs`).
 

@@ -1,11 +1,13 @@
-//! Queues each tenant's reads that can go to the disk, so that no tenant fills the queue of the read threads.
+//! Limits each tenant's concurrent disk queries, so that no tenant can monopolize the threads that read the disk. A
+//! *tenant* is a caller that was granted only some ledgers.
 //!
-//! A query's cost isn't known before it runs: a filter that matches nothing examines thousands of events. So the bound
-//! is on queries in progress. The others wait in order of arrival, each with its slot of `limits.reads_max`; so one
-//! tenant gets only nine tenths of the slots. Callers of all ledgers share a wider queue.
+//! A query's cost isn't known in advance: a filter that matches nothing can examine thousands of events. So the limit
+//! is on the number of running queries, and further queries wait in FIFO order. A waiting query still occupies one of
+//! the node's `limits.reads_max` read slots, so a tenant may use only nine tenths of those slots. Callers with access
+//! to all ledgers share one queue with a higher limit.
 //!
-//! The queues also bound memory: a query keeps the rows that it has found while it waits for a read thread again, and
-//! what those threads allocate counts for no connection.
+//! The queues also bound memory. A query keeps its partial results while it waits for a read thread, and the memory
+//! that those threads allocate isn't charged to any connection.
 //!
 //! Not here: a tenant's writes (`limits/write_capacity.rs`), the load of the whole node (`limits/concurrency.rs`).
 

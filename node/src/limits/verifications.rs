@@ -1,8 +1,8 @@
-//! Admits and paces verifications.
+//! Rate-limits requests to verify the replica's state.
 //!
-//! No entry is applied while a verification recounts the state. So recounts are rate-limited by their size, and only a
-//! few verifications may be open at once. All tenants share one budget, and callers of all ledgers share another, so
-//! that tenants can't keep an operator from verifying.
+//! No log entry is applied while a verification recomputes the state's checksum. So verifications are rate-limited by
+//! their size, and only a few may be open simultaneously. All tenants (callers with only some ledgers) share one
+//! budget, and callers with all ledgers share another, so that tenants can't prevent an operator from verifying.
 //!
 //! Not here: running a verification (`group/verification.rs`).
 

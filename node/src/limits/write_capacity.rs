@@ -1,21 +1,21 @@
-//! Bounds the writes that this node queues, by priority, and refuses the rest before any work is done for them.
+//! Limits the size of this node's write queue by priority, and refuses further writes before they have any effect.
 //!
-//! The bound is on bytes. Each request counts as at least 12 KiB, which also bounds their number.
+//! The limit is in bytes. Each request counts as at least 12 KiB, which also limits the number of requests.
 //!
-//! Posts and voids go before new payments, and those before imports: imports may
-//! use half of the capacity, new payments nine tenths, and the rest is reserved for what releases held money.
+//! Imports may use half of the capacity, and new payments nine tenths. The rest is reserved for posts and voids of
+//! pending transfers, which have the highest priority because they release held money.
 //!
-//! Calls that wait for the concurrency limit count too. They may use half of their priority's share, so that they can't
-//! keep out the calls that needn't wait.
+//! Calls that are waiting for the concurrency limit count too. They may use only half of their priority's share, so
+//! that they can't crowd out calls that don't need to wait.
 //!
-//! Each tenant also has a bound on its lookups on disk: a full request of stored ids takes every replica a third of a
-//! second, and a stream of those would keep all other ledgers out.
+//! Each tenant (a caller with only some ledgers) also has a limit on its disk lookups. A full request of already stored
+//! ids occupies every replica for a third of a second, so a stream of such requests would starve all other ledgers.
 //!
 //! Invariants
-//! * A refusal means that nothing was done: `RESOURCE_EXHAUSTED`, with a delay before the retry.
+//! * A refused write has no effect. It gets `RESOURCE_EXHAUSTED` and a retry delay.
 //! * Capacity is released exactly once, when its [`QueueSlot`] is dropped.
 //!
-//! Not here: the order of what was admitted, and how long it may wait (`group/write/batcher.rs`); limits on
+//! Not here: the order of admitted writes and how long they may wait (`group/write/batcher.rs`), and limits on
 //! connections (`transport`).
 
 use std::{

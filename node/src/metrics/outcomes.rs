@@ -1,4 +1,5 @@
-//! The metrics of what clients experience (`outcomes.rs`).
+//! The metrics of client outcomes: whether clients' writes succeed, and whether clients can authenticate
+//! (`outcomes.rs`).
 
 use jangbu_proto::cluster::v1;
 use jangbu_transport::HandshakeFault;

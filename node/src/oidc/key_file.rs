@@ -1,7 +1,8 @@
-//! A provider's keys, read from a file that another program keeps current.
+//! Loads an OIDC provider's public keys from a file, which an external program keeps up to date.
 //!
 //! Invariants
-//! * A missing or damaged file leaves the last keys in use. A well-formed set replaces them, even an empty set.
+//! * If the file is missing or malformed, the previous keys stay in use. A well-formed key set replaces them, even if
+//!   it is empty.
 
 use std::{
     fs::{self, File},

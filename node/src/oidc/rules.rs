@@ -1,12 +1,12 @@
-//! Turns a verified token into a grant, by its provider's rules.
+//! Maps a verified OIDC token to a *grant* (a name, roles and ledgers), using the rules configured for its provider.
 //!
-//! A grant gives each of its roles on each of its ledgers. So the matching rules are united only if their union has
-//! that shape. Otherwise the first matching rule applies alone.
+//! A grant gives all of its roles on all of its ledgers. So several matching rules are combined only if the combination
+//! grants nothing beyond those rules. Otherwise only the first matching rule applies.
 //!
 //! Invariants
 //! * A grant never has a role on a ledger unless a single matching rule gives that role on that ledger.
-//! * A caller's name is printable ASCII, so that it fits a header, a log line and the audit trail. Two subjects never
-//!   have the same name.
+//! * A caller's name is printable ASCII, so that it is safe in a header, a log line and the audit trail. Two subjects
+//!   never have the same name.
 
 use std::collections::BTreeSet;
 

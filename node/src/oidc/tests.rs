@@ -1,3 +1,5 @@
+//! Tests OIDC authentication: the rules, token lifetimes, audiences, the cache and the settings.
+
 use std::fs;
 
 use jangbu_jwt::testing::{Signer, key_set_json};

@@ -1,7 +1,8 @@
-//! Tracks the writers whose calls are all rejected, for example because their certificate has expired.
+//! Detects *lockouts*: writing clients whose calls are all rejected, for example because their certificate has expired.
 //!
-//! A lockout ends with the writer's next accepted call to this node, or its next write through any node. An untrusted
-//! certificate or JWT proves nothing, so anyone can claim a writer's name, but not while that writer is writing.
+//! A lockout ends with the client's next accepted call to this node, or its next write through any node. The name in a
+//! rejected certificate or JWT is unverified, so anyone can cause a false lockout for a name, but not while the real
+//! client is writing.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,12 +1,13 @@
 //! Replicates log entries to one peer over a stream, with a timeout on progress.
 //!
-//! A stream may idle for hours, so there is no deadline on the call; but a request that was sent must be answered in
-//! time, or the stream and its connection are dropped. (A dead connection can look alive for a quarter of an hour.)
-//! If much data was in flight, the link may only be slow, so the next stream gets more time (`link_health.rs`).
+//! A stream may be idle for hours, so the call has no deadline. Instead, each request must get its response in time, or
+//! the stream and its connection are dropped. Otherwise a dead connection could go unnoticed for 15 minutes. If much
+//! data was in flight, the link may just be slow, so the next stream gets a longer timeout (`link_health.rs`).
 //!
 //! Invariants
-//! * Responses arrive in the order of the requests; the peer ends its stream when the requests end.
-//! * The entries of a request follow its predecessor and one another without a gap; checked by the receiver.
+//! * Responses arrive in request order. The peer closes its stream when the request stream ends.
+//! * The entries of a request are contiguous, and directly follow the request's previous log id. The receiver checks
+//!   this.
 //!
 //! Not here: the encoding of an entry (`proto::entry`).
 

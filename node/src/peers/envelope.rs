@@ -1,11 +1,12 @@
-//! Checks on every call between replicas that the right nodes of the right cluster talk to each other.
+//! Verifies the identity of both nodes, and their cluster, on every call between nodes.
 //!
-//! A replica that accepts a vote or an entry from the wrong node can lose acknowledged money. So each call has an
-//! envelope, which names the cluster, both nodes, and both incarnations (the data directories). An operator's mistake
-//! is then refused with its reason: a wiped directory, an address given to another cluster, or a copied configuration.
+//! A replica that accepts a vote or an entry from the wrong node can lose acknowledged transfers. So each call has an
+//! *envelope*, which contains the cluster id, both node ids, and both *incarnations* (random ids of the data
+//! directories). The check catches operator mistakes and reports their cause: a wiped directory, an address that was
+//! reassigned to another cluster, or a copied configuration.
 //!
-//! Certificates outlive a membership, and their holder chooses every byte of the envelope. So the caller's node id
-//! decides:
+//! A certificate stays valid after its node is removed, and its holder can put anything into the envelope. So access
+//! depends on the membership status of the caller's node id:
 //!
 //! ```text
 //! the caller is                                           Raft's calls, Digests, Identify    all others
@@ -25,10 +26,10 @@
 //! Invariants
 //! * A caller is checked for each message of a stream.
 //! * With TLS, the caller has proved to be the node that it names (`api/authentication.rs`).
-//! * A recovered node names the clusters that it has superseded whenever it refuses a node as an outsider.
-//! * A fresh node joins a cluster only if that cluster calls its very incarnation.
-//! * A node whose directory was wiped is refused under its old id, and its process ends with the reason: with its vote
-//!   forgotten it could elect two leaders for one term.
+//! * After a disaster recovery, a node that refuses an outsider includes the ids of the clusters that its own replaced.
+//! * A new node joins a cluster only if that cluster's call is addressed to the node's exact incarnation.
+//! * A node whose directory was wiped is refused under its old id, and exits with that reason. It has lost its vote, so
+//!   it could otherwise help to elect two leaders in one term.
 //!
 //! Not here: who may become a member (`group/membership.rs`).
 

@@ -1,13 +1,13 @@
 //! Sends the heartbeats for one peer over a stream that stays open between them.
 //!
-//! openraft asks for a new stream for each heartbeat, and every round of linearizable reads sends a heartbeat. A gRPC
-//! call costs both nodes several times as much as a message on an open stream.
+//! openraft requests a new stream for each heartbeat, and every ReadIndex round sends a heartbeat. Reusing one stream
+//! is several times cheaper for both nodes than a gRPC call per heartbeat.
 //!
-//! A peer gets no further heartbeat until it has responded, or until a timeout that exceeds its lease. So a leader that
-//! can send but not receive doesn't keep its followers from electing another leader.
+//! A peer gets no further heartbeat until it has responded, or until a timeout that is longer than the leader's lease.
+//! So a leader that can send but not receive doesn't prevent its followers from electing another leader.
 //!
 //! Invariants
-//! * A response always belongs to the heartbeat that was just sent, never to an earlier one, because it confirms reads.
+//! * A response always belongs to the latest heartbeat, never to an earlier one. Linearizable reads rely on that.
 
 use jangbu_proto::cluster::v1::{AppendReply, AppendRequest};
 use jangbu_raft_store::TypeConfig;

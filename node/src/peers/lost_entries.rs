@@ -1,21 +1,21 @@
 //! Detects, on the leader, a follower that has lost entries which it had acknowledged.
 //!
-//! That happens when a node's disk is restored from a snapshot of its volume or virtual machine. Raft counts on an
-//! acknowledgement for ever: with its vote, such a follower could elect a leader that lacks an acknowledged transfer.
+//! This happens when a node's disk is restored from a snapshot of its volume or virtual machine. Raft assumes that an
+//! acknowledgement is permanent. Such a follower's vote could elect a leader that is missing an acknowledged transfer.
 //!
 //! ```text
-//! follower   acknowledges entry 9          (its disk goes back)   "I don't have entry 9"       stops for good
-//! leader                           notes 9                        compares with its note ──► reports it on each stream
+//! follower   acknowledges entry 9       (disk is rolled back)   "I don't have entry 9"        stops permanently
+//! leader                        records 9                       detects the conflict ──► reports it on each stream
 //! ```
 //!
-//! The leader judges, because only it knows which acknowledgement came before which request. Its verdict stays true for
-//! ever, so a delayed or repeated report can't stop a healthy node.
+//! The leader does the check, because only the leader knows whether an acknowledgement preceded a request. A detected
+//! loss remains a fact, so a delayed or repeated report can't stop a healthy node.
 //!
 //! Invariants
-//! * A conflict is proof only if this leader had received the acknowledgement before it opened the stream of the
-//!   conflict.
-//! * Acknowledgements to an earlier leader prove nothing: a later leader may have replaced those entries.
-//! * A follower that installs a snapshot may first drop the entries before it. Their absence proves nothing either.
+//! * A conflict proves a loss only if this leader had received the acknowledgement before it opened the stream on which
+//!   the conflict was reported.
+//! * Acknowledgements to an earlier leader prove nothing, because a later leader may have replaced those entries.
+//! * A follower that installs a snapshot may first drop the entries before it, so their absence proves nothing either.
 //!
 //! Not here: how the follower stops (`api/peer.rs`), and what can't be detected
 //! (docs/internals/decisions/0007-identity.md).

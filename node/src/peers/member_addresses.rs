@@ -1,12 +1,13 @@
-//! Resolves the members' host names in advance, and tells the peer port which connections come from their addresses.
+//! Resolves the members' host names in advance, and tells the peer port which IP addresses belong to members.
 //!
-//! The transport remembers the addresses, so a failover needs no DNS server, even for a peer that was never called.
+//! The transport caches the addresses, so a failover needs no DNS server, even for a peer that was never called.
 //!
-//! When too many connections have yet to authenticate, the port closes those of strangers first. A node that has just
-//! started has seen no member authenticate, so without this a flood could keep it out of its cluster.
+//! When the peer port has too many unauthenticated connections, it first closes those from unknown addresses. A node
+//! that has just started hasn't seen any member authenticate. Without the resolved addresses, a connection flood could
+//! therefore keep it out of its cluster.
 //!
 //! Invariants
-//! * An address grants nothing else: every connection still has to authenticate.
+//! * A member's address grants no other privilege: every connection must still authenticate.
 //!
 //! Not here: which connection is closed (`lib/transport/src/connection_limit.rs`).
 

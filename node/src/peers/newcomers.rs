@@ -1,19 +1,19 @@
-//! Decides whether a caller that this node doesn't know may be a member that joined while this node was away.
+//! Decides whether to accept calls from an unknown node, which may have joined the cluster while this node was offline.
 //!
-//! Such a member may lead by now, and this node can only learn of it from that very member. But a certificate alone
-//! doesn't make a member. So an unknown caller is refused, and this node asks the voters that it knows for their
-//! membership:
+//! Such a new member may be the leader by now, and then only its calls can bring this node up to date. But a valid
+//! certificate doesn't prove membership. So this node first refuses an unknown caller, and then asks the voters that it
+//! knows for their newest membership:
 //!
 //! ```text
-//! a quorum has the same membership   no later one is committed       unknown callers stay refused
-//! otherwise                          this node may have missed one   their retries are let in, for Raft's calls only
+//! a quorum has this node's membership   no newer one is committed       unknown callers are still refused
+//! otherwise                             this node may have missed one   their retries are accepted, for Raft RPCs only
 //! ```
 //!
 //! Invariants
-//! * A node that reaches a quorum with its own membership lets no unknown caller in.
-//! * No call waits for the voters, and callers can't make this node ask more often than every `PAUSE`.
+//! * A node whose membership a quorum confirms accepts no unknown caller.
+//! * No call waits for the voters' responses, and callers can't trigger more than one poll per `PAUSE`.
 //!
-//! Not here: which calls are Raft's, and removed nodes, which are known (`envelope.rs`).
+//! Not here: which calls count as Raft RPCs, and the handling of removed nodes (`envelope.rs`).
 
 use std::{
     collections::BTreeSet,

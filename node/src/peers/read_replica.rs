@@ -1,12 +1,13 @@
-//! Checks a read replica's responses to entries and heartbeats before openraft sees them.
+//! Validates the responses of a read replica (an untrusted, non-voting member) before openraft processes them.
 //!
-//! openraft trusts every member. A higher vote in a response deposes the leader, and a log id that the request didn't
-//! name can make the leader panic. A read replica's key must allow neither.
+//! openraft trusts every member. A higher vote in a response deposes the leader, and a log id that wasn't in the
+//! request can make the leader panic. An attacker with a read replica's private key must not be able to do either.
 //!
 //! Invariants
-//! * A read replica can only accept a request, or report that it lacks the request's preceding entry. It can't take
-//!   back an acknowledgement.
-//! * Ignoring its vote is safe: it is in no quorum, so a deposed leader learns of its successor from the voters.
+//! * A read replica can only accept a request, or report that it is missing the request's preceding entry. It can't
+//!   retract an acknowledgement.
+//! * Ignoring a read replica's vote is safe, because it is in no quorum. A deposed leader learns of its successor from
+//!   the voters.
 //!
 //! Not here: the calls that a read replica may make (`api/authentication.rs`), its snapshots (`snapshot_sender.rs`).
 

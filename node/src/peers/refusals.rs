@@ -1,7 +1,8 @@
-//! Limits how often a peer can make this node verify all its data and take a snapshot.
+//! Limits how often a peer, by rejecting this node's snapshot, can make this node verify all its data and take a new
+//! snapshot.
 //!
-//! A peer that refuses a snapshot blames the sender, but the cause may be the peer's own disk or memory. Such a peer
-//! refuses every snapshot, so it is ignored once several checks have found nothing.
+//! A rejection suggests that the sender's data is corrupt, but the cause may be the peer's own disk or memory. Such a
+//! peer rejects every snapshot, so its rejections are ignored once several verifications have found no damage.
 
 use std::{collections::BTreeMap, time::Duration};
 

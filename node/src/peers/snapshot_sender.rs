@@ -5,16 +5,17 @@
 //! receiver                   want (files, offsets)               installed (vote)
 //! ```
 //!
-//! The receiver requests only what it lacks, so an interrupted transfer of the same snapshot resumes.
+//! The receiver requests only the data that it is missing, so an interrupted transfer of the same snapshot resumes.
 //!
 //! Invariants
 //! * A node whose state is known to be damaged offers no snapshot.
 //! * After the receiver refuses a snapshot, this node verifies its own files (`group/scrubber.rs`). A snapshot that the
 //!   receiver can't open is offered again only after `OFFER_AGAIN_AFTER`.
-//! * Read replicas get their snapshots one at a time, and get no chunk while another member receives a snapshot. No
-//!   other member waits for them. Their refusals cause neither a verification nor another snapshot.
-//! * A transfer without progress ends after `snapshot_progress_timeout`. Where the receiver reads all files before it
-//!   replies, the limit grows with their size.
+//! * Read replicas have the lowest priority. They get their snapshots one at a time, are paused while another member
+//!   receives a snapshot, and never delay another member. Their refusals cause neither a verification nor a new
+//!   snapshot.
+//! * A transfer without progress fails after `snapshot_progress_timeout`. When the receiver must read all files before
+//!   it replies, the timeout grows with their size.
 //!
 //! Not here: the receiving side (`snapshot_receiver.rs`), the contents of a snapshot (`raft-store`).
 

@@ -1,11 +1,13 @@
-//! Decides whether a majority confirms the state of the voter from which a damaged node would copy a snapshot.
+//! Checks that a majority agrees with a voter's state before a damaged node copies that voter's snapshot.
 //!
 //! Without this check, a node could copy a state that has diverged, and the two copies would then outvote the correct
-//! replica (`group/digests.rs`). Digests are cumulative, so two replicas that agree at one index also agreed before it.
+//! replica. The check compares state digests (checksums, see `group/digests.rs`). Digests are cumulative, so two
+//! replicas that agree at one log index also agreed before it.
 //!
 //! Invariants
-//! * Only digests that a replica reports about its own state count. The snapshot's digest confirms nothing.
-//! * A copy that only earlier digests have confirmed reports no digests, until all other voters agree with it.
+//! * Only digests that a replica reports about its own state count. The digest in the snapshot confirms nothing.
+//! * If the majority relies on digests from before the snapshot's index, the copy is unconfirmed. The repaired node
+//!   then reports no digests until all other voters agree with its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

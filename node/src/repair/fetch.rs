@@ -1,4 +1,5 @@
-//! Downloads a voter's snapshot as a backup does, with the checks of a snapshot that the leader sends.
+//! Downloads a voter's snapshot for a repair. It uses the same protocol as a backup, and the same verification as a
+//! snapshot from the leader.
 //!
 //! An interrupted download resumes if the voter still has the same snapshot.
 //!

@@ -1,10 +1,11 @@
-//! Reads change events, and waits for them (long poll).
+//! Serves the change stream: reads the change events (records of balance changes) after a cursor, and long-polls for
+//! new events.
 //!
 //! Invariants
-//! * Only a replica that has the event of a cursor, or is known to be current, judges it: staleness is never
-//!   HISTORY_CHANGED.
-//! * Each read of a long poll is admitted and checked like a call of its own, so nothing is delivered after a
-//!   revocation.
+//! * A replica that is merely behind never returns `HISTORY_CHANGED`. A replica rejects a cursor only if it has an
+//!   event at that position, or is known to be up to date.
+//! * Each read within a long poll is admitted and authorized like a separate call, so nothing is delivered after the
+//!   caller's credential is revoked.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,6 +1,6 @@
-//! The status of an event, for code that handles accounts and transfers alike.
+//! A common interface to the result statuses of accounts and of transfers, for code that handles both.
 //!
-//! Not here: the statuses themselves, and what each of them says (`ledger/src/status.rs`).
+//! Not here: the statuses and their meanings (`ledger/src/status.rs`).
 
 use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus};
 use jangbu_proto::{batch::Operation, convert::CreateStatus as _};

@@ -1,15 +1,16 @@
-//! Corrects the results of a linked chain that is sent again: each event gets the status that it would get alone.
+//! Corrects the results of a retried chain of linked events (accounts or transfers), so that each event gets the status
+//! that it would get if it were sent alone.
 //!
-//! The ledger ends a chain at the first event whose id exists, and answers `linked_event_failed` to the others, which
-//! reads as if they had never been created. So the events after it are looked up, and compared as the ledger itself
-//! compares: they get `exists`, or the first field that differs.
+//! The ledger aborts a chain at the first event whose id exists, and returns `linked_event_failed` for the others. That
+//! wrongly suggests that they were never created. So this module looks up the later events, and compares them as the
+//! ledger would. They get `exists`, or the status for the first field that differs.
 //!
 //! Invariants
-//! * An event has the status `exists` only if it was in the ledger before, with the same body: not if it repeats an
-//!   earlier event of its own chain, which the ledger undoes. The exception is an imported record that was created just
-//!   after the event, and looks older by its timestamp.
+//! * An event gets `exists` only if it was already in the ledger with the same fields. A duplicate of an earlier event
+//!   in the same chain doesn't qualify, because the ledger rolls that event back. The exception is an imported record
+//!   that was created just after the event, but whose timestamp makes it look older.
 //! * Records of a ledger that the caller wasn't granted aren't compared.
-//! * Nothing is read for a request without such a chain.
+//! * A request without a retried chain causes no extra read.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,11 @@
-//! Creates one transfer, and finds the amount that it moved.
+//! Creates a single transfer, and returns the amount that it moved.
 //!
-//! The result of a write has no amount. So where the ledger determines the amount, the transfer is read afterwards.
+//! The result of a write doesn't include the amount. So if the ledger determines the amount, as for a balancing
+//! transfer, the transfer is read back afterwards.
 //!
 //! Invariants
-//! * Nothing is read for a transfer that states its own amount.
-//! * A failed read is not an error, because the transfer exists nevertheless.
+//! * A transfer that specifies its exact amount isn't read back.
+//! * A failure to read the transfer back is not an error, because the transfer was still created.
 
 use jangbu_ledger::{Amount, CreateTransferStatus, Transfer, TransferFlags};
 use jangbu_proto::{convert::Consistency, request::PackedRequest};

@@ -1,15 +1,17 @@
-//! Books the steps of transactions, and reads a transaction.
+//! Implements the client operations for transactions: books steps (such as a hold or a capture), and reads a
+//! transaction.
 //!
 //! ```text
 //! authorize ─► admit ─► propose ─► only if legs are needed: wait until this replica has applied the entry, read them
 //! ```
 //!
-//! The state machine's reply has the amounts of each new step, but only the place of its legs in the journal. The legs
-//! are read for a step that asks for them, and for a step that repeats a booked key, whose amounts come from its legs.
+//! The state machine's reply has the amounts of each new step, but only the position of the step's transfers (*legs*)
+//! in the journal. The legs are read afterwards if the client asked for them. They are also read for a retry of a
+//! booked step, because its amounts are computed from its legs.
 //!
 //! Invariants
-//! * No result is incomplete. If the legs that it needs can't be read, the outcome is reported as unknown.
-//! * No limit refuses a request after its commit, because that would hide the results of all its steps.
+//! * A result is never incomplete. If the required legs can't be read, the outcome is reported as unknown.
+//! * No limit refuses a request after it is committed, because that would hide the results of all its steps.
 //! * A transaction of a ledger that the caller wasn't granted is reported as absent, and is never looked up.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Administrative actions: their audit trail on every node, and the cluster version that gates them.
+//! Tests administrative actions: their audit trail on every node, and the cluster version that they require.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A backup's lag follows the entries that it has stored, not the time of its report.
+//! Tests that the backup lag depends on which entries a backup has stored, not on when the backup last reported.
 
 use jangbu_proto::cluster::v1::{ForgetBackupRequest, RecordBackupRequest, ReportBackupRequest};
 

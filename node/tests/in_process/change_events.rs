@@ -1,4 +1,4 @@
-//! Change events: cursors of another history, and long polls over gRPC.
+//! Tests the change stream: cursors that come from a different history, and long polls over gRPC.
 
 use jangbu_ledger::{ChangeEventsFilter, Cursor};
 use jangbu_proto::{

@@ -1,4 +1,4 @@
-//! Clock skew: a wrong clock doesn't move log time, and its node declines leadership.
+//! Tests clock skew: a wrong clock doesn't affect the timestamps in the log, and its node gives up the leadership.
 
 use std::{
     sync::{

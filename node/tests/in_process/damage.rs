@@ -1,6 +1,6 @@
-//! Damaged files: a node detects the damage, never serves it, and repairs itself where that is safe.
+//! Tests that a node detects damaged files, never serves damaged data, and repairs itself where that is safe.
 //!
-//! This file has the helpers that both groups of tests use.
+//! The tests are in the submodules, and this file has their shared helpers.
 
 mod bad_block;
 mod every_file;

@@ -1,4 +1,5 @@
-//! Replica divergence: found by digests where all checksums match, and by a deep verification where they don't.
+//! Tests that a diverged replica is detected: by comparing state digests if its files' checksums are valid, and by a
+//! deep verification if they aren't.
 
 use std::{path::PathBuf, sync::Arc};
 

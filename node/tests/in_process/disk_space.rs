@@ -1,5 +1,5 @@
-//! The use of a disk that fills: space is reserved for open holds, and the log that is kept for a backup or an absent
-//! voter is purged in time. A snapshot that doesn't fit is refused.
+//! Tests a node whose disk is filling up. Space is reserved for open pending transfers, log entries that are retained
+//! for a backup or an offline voter are purged in time, and a snapshot that doesn't fit is refused.
 
 use std::{
     fs, io,

@@ -1,5 +1,5 @@
-//! Each `network` setting at its latency: a leader is elected, stays stable, and is replaced when it dies. Also a
-//! standby that is much further away than the setting allows for voters.
+//! Tests each value of the `network` setting at the latency that it is meant for: a leader is elected, remains stable,
+//! and is replaced when it dies. Also tests a standby whose latency is much higher than the setting allows for voters.
 
 use std::{
     io,

@@ -1,3 +1,5 @@
+//! Tests the identity checks on calls between nodes: false identities, unknown and wiped nodes, and other clusters.
+
 use std::{fs, time::Duration};
 
 use jangbu_node::NodeError;

@@ -1,3 +1,5 @@
+//! Tests that a crashed leader is replaced before its lease expires.
+
 use jangbu_node::config::Network;
 use tokio::time::timeout;
 

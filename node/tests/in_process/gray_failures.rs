@@ -1,4 +1,5 @@
-//! Gray failures: heartbeats pass and entries don't, a disk hangs, one link is cut.
+//! Tests gray (partial) failures: heartbeats succeed while log replication stalls, a disk hangs, or a single link is
+//! cut.
 
 use std::{
     io,

@@ -1,3 +1,5 @@
+//! Tests the liveness and readiness checks, over HTTP and gRPC.
+
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

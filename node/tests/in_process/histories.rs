@@ -1,3 +1,5 @@
+//! Tests the `BatchGetAccountTransfers` stream, which reads the histories of accounts.
+
 use futures_util::stream;
 use jangbu_proto::{
     cluster::v1::TakeSnapshotRequest,

@@ -1,4 +1,4 @@
-//! The HTTP API: its routes, its errors, and requests that are repeated.
+//! Tests the HTTP API: its routes, its errors and retried requests.
 
 use std::time::Duration;
 

@@ -1,3 +1,5 @@
+//! Tests membership changes and leadership transfers, including those that must be refused.
+
 use std::time::Duration;
 
 use jangbu_proto::cluster::v1::{

@@ -1,6 +1,6 @@
-//! gRPC and HTTP give the same responses to the same script.
+//! Tests that gRPC and HTTP return the same responses to the same sequence of requests.
 //!
-//! Each protocol writes to a cluster of its own. Both then read the same cluster, so that timestamps are equal too.
+//! Each protocol writes to a separate cluster. Both then read from one cluster, so that the timestamps are equal too.
 
 use jangbu_ledger::{AccountId, ChangeEventsFilter, CreateAccountStatus, CreateTransferStatus, Cursor, EventsStart};
 use jangbu_proto::{

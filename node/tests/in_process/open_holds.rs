@@ -1,4 +1,4 @@
-//! The list of an account's open holds, over HTTP.
+//! Tests the HTTP query for an account's open holds (pending transfers).
 
 use serde_json::Value;
 

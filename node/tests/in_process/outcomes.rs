@@ -1,4 +1,4 @@
-//! Each write request is counted once, by what its client experienced.
+//! Tests that the client outcome statistics count each write request once, under the outcome that its client saw.
 
 use std::{collections::BTreeMap, time::Duration};
 

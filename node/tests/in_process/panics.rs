@@ -1,4 +1,5 @@
-//! A panic in a call ends that call alone; one in the node's own work is critical, and ends `jangbud`.
+//! Tests that a panic in a client's call fails only that call, whereas a panic in one of the node's own tasks
+//! terminates `jangbud`.
 //!
 //! Not here: the exit of the process (`tests/cluster/skip_entry.rs`).
 

@@ -1,3 +1,5 @@
+//! Tests the write path: payments through each node, retries, batching, expiry, linked chains and streams.
+
 use std::time::Duration;
 
 use futures_util::{StreamExt, future::join_all, stream};

@@ -1,4 +1,4 @@
-//! Quotas and low disk space: which requests are refused, and which are still served.
+//! Tests quotas and low disk space: which requests are refused, and which are still served.
 
 use std::{
     slice,

@@ -1,3 +1,5 @@
+//! Tests linearizable and stale reads, with and without a quorum.
+
 use std::time::Duration;
 
 use jangbu_proto::{

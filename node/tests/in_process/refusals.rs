@@ -1,3 +1,5 @@
+//! Tests that malformed requests, oversized requests and excess load are refused.
+
 use std::time::Duration;
 
 use jangbu_node::NodeConfig;

@@ -1,4 +1,4 @@
-//! The client operations without a port: no gRPC, no HTTP.
+//! Tests the client operations by calling the service directly, without gRPC or HTTP.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

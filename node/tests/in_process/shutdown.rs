@@ -1,3 +1,5 @@
+//! Tests graceful shutdown: the leadership transfer, readiness and open streams.
+
 use futures_util::stream;
 use jangbu_proto::reason::SHUTTING_DOWN;
 use tokio_util::sync::CancellationToken;

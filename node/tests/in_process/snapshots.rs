@@ -1,3 +1,5 @@
+//! Tests snapshots: catching up from a snapshot, log retention, scheduling, and snapshots that can't be opened.
+
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},

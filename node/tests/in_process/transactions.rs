@@ -1,4 +1,4 @@
-//! Transactions through HTTP and gRPC: their results, their refusals, and malformed steps.
+//! Tests transactions through HTTP and gRPC: their results, their refusals, and malformed steps.
 //!
 //! Not here: tenants (`service.rs`), and steps at a limit (`quotas.rs`, `disk_space.rs`).
 

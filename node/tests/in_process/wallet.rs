@@ -1,4 +1,4 @@
-//! Text, freezes, overdraft limits and refunds, from a client to the replicas and back.
+//! End-to-end tests of the features that a wallet needs: references and memos, freezes, overdraft limits and refunds.
 
 use futures_util::stream;
 use jangbu_ledger::{EVENTS_MAX, Text, TransferFlags};

@@ -1,4 +1,4 @@
-//! Holds the statuses, flags and error reasons of the OpenAPI document to those of the node.
+//! Tests that the statuses, flags and error reasons in the OpenAPI document match those in the node's code.
 //!
 //! The client libraries are generated from these lists. If a test fails, update `openapi.json`, and then run
 //! `python3 clients/generate`.

@@ -1,9 +1,9 @@
-//! The operations of the HTTP API: decodes their parameters and bodies, calls the [`LedgerService`] and encodes its
-//! answers.
+//! The handlers of the HTTP API: decode the parameters and the body, call the [`LedgerService`], and encode the
+//! response.
 //!
 //! Invariants
-//! * 200 and 201 to a PUT mean that the account or transfer exists in the ledger.
-//! * Each result and each refusal names its id.
+//! * A 200 or 201 response to a PUT means that the account or transfer exists in the ledger.
+//! * Every result and every refusal includes the id of its account or transfer.
 //!
 //! Not here: what the operations do (`service.rs`), the records' JSON (`proto::json`).
 

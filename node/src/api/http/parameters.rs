@@ -1,4 +1,4 @@
-//! The query parameters of a URL, each read once by its name.
+//! Parses the query parameters of a URL. A handler takes each parameter once, by name.
 
 use std::{str::FromStr, time::Duration};
 

@@ -1,7 +1,8 @@
-//! Errors as problem details (RFC 9457), with our reason and whether anything was done.
+//! Encodes HTTP errors as problem details (RFC 9457), with two extra fields: `reason` identifies the error, and `done`
+//! says whether the request took effect.
 //!
 //! Invariants
-//! * `done` is `perhaps` for an unknown outcome and for an error inside the node, and these never carry `Retry-After`.
+//! * `done` is `perhaps` for an unknown outcome and for an internal error. These responses never have `Retry-After`.
 
 use std::time::Duration;
 

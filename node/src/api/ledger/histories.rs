@@ -1,12 +1,13 @@
-//! The `BatchGetAccountTransfers` stream: serves one batch of history reads at a time.
+//! The `BatchGetAccountTransfers` gRPC stream, which reads the histories of several accounts per request, one request
+//! at a time.
 //!
-//! Each stream has its own task. In the task that writes the response, a read would stop whenever the client's HTTP/2
-//! window is full, and would keep its turn in the queue of queries indefinitely.
+//! Each stream runs in its own task. If a read ran in the task that writes the response, it would stall whenever the
+//! client's HTTP/2 window is full, and would occupy its query slot indefinitely.
 //!
 //! Invariants
 //! * Each request is authorized and admitted like a unary call.
-//! * A request is read only when there is room for its reply, so a read that has begun never waits for the client.
-//! * The stream ends with the first error, or when the node stops. A read is cancelled when its client disconnects.
+//! * A request is accepted only when there is room for its reply, so a running read never waits for the client.
+//! * The stream ends at the first error, or when the node stops. A read is cancelled when its client disconnects.
 
 use futures_util::stream::{self, BoxStream};
 use jangbu_proto::{

@@ -1,15 +1,16 @@
-//! The `Submit` stream of packed (128-byte) records and of steps: several requests in flight, each answered by its
-//! tag, in any order.
+//! The `Submit` gRPC stream, which pipelines writes. A request holds packed 128-byte records or transaction steps.
+//! Replies may arrive in any order, and are matched to requests by a tag.
 //!
 //! Invariants
-//! * A window bounds the requests in flight; while it is full nothing more is read, so HTTP/2's flow control stops the
-//!   sender.
-//! * A second bound limits the steps whose replies the client has yet to take, because those replies can be large.
+//! * A window limits the requests in flight. While it is full, the node stops reading, so HTTP/2 flow control blocks
+//!   the sender.
+//! * A second limit applies to transaction steps whose replies the client hasn't read, because those replies can be
+//!   large.
 //! * A refused request leaves the stream open.
 //! * The stream ends with an error if a message can't be decoded, if the node stops, or if the client sends nothing.
-//!   Every request that was read is answered first, so nothing was done for a request without a reply.
+//!   Every request that was read gets its reply first, so a request without a reply had no effect.
 //!
-//! Not here: batching (`group/write/batcher.rs`), how a stream carries a failure (`proto::reason::failure`).
+//! Not here: batching (`group/write/batcher.rs`), and the encoding of errors in a stream (`proto::reason::failure`).
 
 use std::sync::Arc;
 

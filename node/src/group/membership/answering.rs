@@ -1,6 +1,7 @@
-//! Decides which members must answer the leader before the voters change, or before the leadership moves.
+//! Checks that enough members are responding to the leader to make a change of the voters, or a leadership transfer,
+//! safe.
 //!
-//! Not here: asking them (`membership.rs`).
+//! Not here: contacting the members (`membership.rs`).
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,10 @@
 //! Chooses the voter to which a leader transfers the leadership.
 //!
-//! The voters are asked anew for each choice, because nodes are often stopped or drained within moments of each other.
+//! The leader polls the voters afresh for each choice, because nodes are often stopped or drained in quick succession.
 //!
 //! Invariants
-//! * A successor has just reached a quorum over its own connections. Otherwise it couldn't be elected, and the transfer
-//!   would stop all writes until the next election.
+//! * The chosen voter has just reached a quorum over its own connections. Otherwise it couldn't win the election, and
+//!   the transfer would stop all writes until the next election.
 
 use std::{collections::BTreeMap, future::ready};
 

@@ -1,9 +1,12 @@
-//! Limits how many subjects of each OIDC provider become authors, because every replica keeps all names in memory.
+//! Limits how many subjects (users) of each OIDC provider may become *authors*: callers whose names are recorded with
+//! their writes. The limit exists because every replica keeps all these names in memory.
 //!
-//! Once its provider has `authors_max` authors, a new subject may only retry, and end holds. The end of a hold is never
-//! refused, and never recorded under another name, so each hold can add one author beyond the limit.
+//! Once a provider has `authors_max` authors, a new subject may only retry existing requests, and capture or void
+//! holds. A capture or void is never refused, and is always recorded under its caller's own name. So each hold can add
+//! one author beyond the limit.
 //!
-//! Tokens and certificates aren't counted: the number of tokens is limited, and operators issue the certificates.
+//! API tokens and certificates aren't counted, because the number of tokens is limited and operators issue the
+//! certificates.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Selects the events of a request that a quota or low disk space refuses, so that the other events can be proposed.
-//! This module does no I/O.
+//! Selects which events (accounts or transfers) of a request to refuse because of a quota or low disk space, so that
+//! the other events can still be proposed. This module does no I/O.
 //!
 //! The events use up the remaining quota, called *room*, in request order. A refused event is replaced by a blank
 //! record, which the ledger's rules reject without storing anything. So the other events keep their positions and

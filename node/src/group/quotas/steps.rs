@@ -1,17 +1,22 @@
-//! Selects the steps of a request that a quota or low disk space refuses. They are left out of the proposal, so they
-//! store nothing, and their attempts remain usable.
+//! Selects which transaction steps of a request to refuse because of a quota or low disk space.
+//!
+//! Refused steps are left out of the Raft proposal, so they store nothing, and the client can retry them with the same
+//! attempt number. `ledger/src/transaction.rs` defines the terms.
 //!
 //! Invariants
-//! * A step is never refused if its key has an answer for it already: legs, or a refusal that covers its attempt.
-//! * A hold with a timeout counts each of its sources against the quota of pending transfers.
-//! * While disk space is low, a new step is admitted only if it voids a hold, or captures one without sources. It
-//!   must be the first attempt, because each further attempt could store one more refusal. A capture's splits must fit
-//!   into the space that its request has reserved for them.
-//! * After a refused step, no new step of the same transaction is admitted. It could otherwise use up its attempt.
-//! * A group of linked steps is admitted or refused as a whole, and a refused group takes no room. Without one member,
-//!   the member before it would be linked to an unrelated step. While disk space is low, no new group is admitted.
-//! * The limit on authors refuses a capture or void only with its group, or after the refusal of its payment or hold.
-//!   Whether the hold is open needs no lookup, because a step that books nothing adds no author.
+//! * A retry is never refused if its key already has a stored result: booked transfers, or a refusal that covers its
+//!   attempt.
+//! * Each source account of a hold with a timeout counts against the quota of pending transfers.
+//! * While disk space is low, a new step is admitted only if it voids a hold, or captures a hold without additional
+//!   sources. It must be the first attempt, because each further attempt could store another refusal. A capture's
+//!   splits must fit into the space that its request has reserved for them.
+//! * After a refused step, no new step of the same transaction is admitted, because it could fail and use up its
+//!   attempt.
+//! * A group of linked steps is admitted or refused as a whole, and a refused group uses no quota. Removing only one
+//!   member would link its predecessor to an unrelated step. While disk space is low, no new group is admitted.
+//! * The limit on OIDC users (`authors.rs`) refuses a capture or void only together with its group, or after refusing
+//!   its payment or hold. There is no need to look up whether the hold is open, because a step that books nothing
+//!   doesn't record its caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 

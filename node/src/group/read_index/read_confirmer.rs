@@ -1,4 +1,5 @@
-//! Confirms the leader for a linearizable read by a heartbeat to one follower, if the two nodes are a quorum.
+//! Optimizes Raft's ReadIndex: confirms the leadership with a heartbeat to a single follower, if the leader and that
+//! follower form a quorum.
 //!
 //! openraft sends heartbeats to all followers for each ReadIndex round, although with three voters the first response
 //! is enough. To save messages, the follower that responded first becomes the *read confirmer*, and is the only one

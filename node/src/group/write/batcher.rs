@@ -6,14 +6,14 @@
 //!                                 └────── provably not proposed ──────┘
 //! ```
 //!
-//! A *submission* holds the requests of one caller, which is a client or a node that forwards them. An *event* is one
-//! account or transfer in a request, and a step of a transaction counts as the most legs that it can book. An entry is
+//! A *submission* holds the requests of one caller, which is a client or a forwarding node. An *event* is one account
+//! or transfer in a request. A transaction step counts as the maximum number of transfers that it can book. An entry is
 //! *in flight* from when it is sent until that attempt ends.
 //!
-//! **Batching.** If no entry is in flight, the queued submissions are sent at once, or after a short wait for the
-//! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions gather until that entry is
-//! answered, the next entry is full, or the oldest submission has waited for half of the latency that load adds to an
-//! entry (`entry_latency.rs`). A submission from a distant node has gathered there, and doesn't gather again.
+//! **Batching.** If no entry is in flight, the queued submissions are sent immediately, or after a short wait for the
+//! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions accumulate until that entry
+//! completes, the next entry is full, or the oldest submission has waited for half of the latency that load adds to an
+//! entry (`entry_latency.rs`). A submission from a distant node was already batched there, and doesn't wait again.
 //!
 //! **Retries.** Some failures prove that an entry is in no log, such as a refused connection or a refusal by a deposed
 //! leader. The entry's submissions then return to the front of their queues, and are retried until their deadlines. An
@@ -22,19 +22,19 @@
 //! which knows what it has sent.
 //!
 //! **Overload.** A submission that has waited too long is refused. While the oldest submission of a queue is late, the
-//! newest is sent first: in order of arrival, each would be answered only after its caller has given up. Neither rule
-//! applies to posts and voids of pending transfers, or to forwarded submissions. Those go first, but while they fill
-//! whole entries, every second entry begins with new transfers.
+//! queue switches to LIFO order, because in FIFO order every caller would time out before its response. Neither rule
+//! applies to posts and voids of pending transfers, or to forwarded submissions. These have priority, but while they
+//! fill whole entries, every second entry begins with new transfers.
 //!
-//! **A lost leader.** If no entry is answered for longer than a failover takes, the batcher assumes that the leader is
-//! unreachable or has lost its quorum. It then sends one entry at a time as a probe, and refuses all other submissions
-//! at once, so that their callers can try another node. If this node leads and has committed entries that aren't
-//! applied yet, the refusal reports overload instead of a lost quorum.
+//! **A lost leader.** If no entry completes for longer than a failover takes, the batcher assumes that the leader is
+//! unreachable or has lost its quorum. It then sends one entry at a time as a probe, and immediately refuses all other
+//! submissions, so that their callers can try another node. If this node is the leader and has committed entries that
+//! aren't applied yet, the refusal reports overload instead of a lost quorum.
 //!
 //! Invariants
-//! * Either the caller gives a submission up, or the batcher claims it for an entry, but never both (`Ticket`). So a
-//!   submission that fails with `NOT_PROPOSED` never reaches the log.
-//! * An entry whose callers have left still counts as in flight, and keeps their write capacity, until it has had the
+//! * A submission is either cancelled by its caller or claimed by the batcher for an entry, but never both (`Ticket`).
+//!   So a submission that fails with `NOT_PROPOSED` never reaches the log.
+//! * An entry whose callers have cancelled still counts as in flight, and keeps their write capacity, until it has had
 //!   time to be applied.
 //! * Requests are never split or merged, and all requests of a submission go into the same entry.
 //! * A forwarded submission is proposed on this node or returned to its sender. It is never forwarded again.

@@ -1,11 +1,11 @@
-//! Divides the latency of entries into the part that the network and the disks need anyway, and the part that load
-//! adds.
+//! Splits the latency of log entries into a base latency, which the network and the disks always need, and the
+//! additional latency that load causes.
 //!
-//! The *base latency* is that of the fastest recent entry. Between data centres it is mostly round trips, which fewer
-//! and larger entries wouldn't shorten. So requests gather only by the latency beyond the base, and the base doesn't
-//! count as overload.
+//! The *base latency* is that of the fastest recent entry. Between data centres it consists mostly of round trips,
+//! which larger batches wouldn't shorten. So only the additional latency determines how long the batcher waits for more
+//! requests, and only that latency counts as overload.
 //!
-//! Not here: gathering (`batcher.rs`), the latency target (`limits/concurrency.rs`).
+//! Not here: batching (`batcher.rs`), and the latency target (`limits/concurrency.rs`).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Delays the next entry briefly for the callers that were just answered, because many send their next request at once.
+//! Briefly delays the next log entry to improve batching, because clients that have just received a response often send
+//! their next request immediately.
 //!
 //! ```text
 //! entry of 16 answered -> 16 callers return one by one
@@ -6,16 +7,15 @@
 //!   -> with the delay:     all of them together:              one entry
 //! ```
 //!
-//! When the last entry in flight is answered, the next entry waits until as many new requests have arrived as were just
-//! answered. The batcher limits that wait to a few milliseconds. Callers that send at random times
-//! don't return so soon, and gain nothing from the wait. So after a wait that timed out, the next `SKIPPED` entries
-//! aren't delayed.
+//! When the last entry in flight completes, the next entry waits until as many new requests have arrived as have just
+//! completed. The batcher limits that wait to a few milliseconds. Clients that send at random times gain nothing from
+//! the wait. So after a wait times out, the next `SKIPPED` entries aren't delayed.
 //!
 //! Invariants
 //! * A single caller that sends one request at a time isn't delayed, because its next request ends the wait.
 //! * At most one in `SKIPPED` + 1 entries is delayed by a wait that times out.
 //!
-//! Not here: gathering requests while an entry is in flight (`batcher.rs`).
+//! Not here: batching requests while an entry is in flight (`batcher.rs`).
 
 use tokio::time::Instant;
 

@@ -9,10 +9,10 @@
 //! * `NotProposed` is returned only for an entry that is in no log. openraft's `ForwardToLeader` proves that, because
 //!   it is returned before the append (raft_core.rs, `write_entries`, 0.10.2). Every other error of openraft gives an
 //!   unknown outcome, including `LogEntryDiscarded` for an entry that was appended and then lost.
-//! * A node proposes nothing if it knows that its clock is wrong and has never had the right time (`clock_skew.rs`). In
-//!   no other case does the clock hold up a proposal.
+//! * A node proposes nothing if it knows that its clock is wrong and has never had the correct time (`clock_skew.rs`).
+//!   Otherwise the clock never blocks a proposal.
 //!
-//! Not here: checking that this node leads. Raft refuses the proposal if it doesn't.
+//! Not here: checking that this node is the leader. Raft refuses the proposal if it isn't.
 
 use std::sync::{
     Arc,

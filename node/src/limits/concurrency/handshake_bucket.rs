@@ -1,7 +1,7 @@
 //! A token bucket for the TLS handshakes of an overloaded node, with a reserve for addresses that connect rarely.
 //!
-//! A new connection has no identity yet. Without the reserve, one address that connects in a loop would take every
-//! token, and lock out the operator who comes to revoke its credential.
+//! A new connection isn't authenticated yet. Without the reserve, one address that reconnects in a loop would take
+//! every token, and lock out the operator who is trying to revoke that client's credential.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,28 +1,27 @@
-//! Decides which new connections of a port for clients get their TLS handshakes.
+//! Throttles TLS handshakes on the client ports, so that a connection storm can't overload the node.
 //!
-//! Over HTTP/1.1 each call in flight needs a connection, and a timeout closes it. So slow responses cause handshakes,
-//! which make responses slower. gRPC clients do the same when they turn from one slow node to the next. A single burst
-//! of handshakes can start that loop, before any call has shown an overload.
+//! Over HTTP/1.1, each call in flight needs a connection, and a timeout closes that connection. So slow responses cause
+//! handshakes, which make responses slower still. gRPC clients cause the same feedback loop when they fail over from
+//! one slow node to the next. A single burst of handshakes can start the loop before any call indicates overload.
 //!
-//! The accept queue therefore works in rounds of 20 ms, each ended by a timer. If that timer fires late, tasks are
-//! waiting for a thread or a CPU. Threads then count as short for a while, and otherwise as free.
+//! The accept queue therefore works in rounds of 20 ms, and a *window* limits how many handshakes may begin in a round.
+//! A timer ends each round. If the timer fires late, tasks are waiting for a thread or a CPU, and threads are
+//! considered *short* for a while. Otherwise they are *free*.
 //!
-//! The window is the number of handshakes that may begin in one round.
+//! | threads are | the next round's window                   |
+//! |-------------|-------------------------------------------|
+//! | free        | the handshakes begun in this round, + 2   |
+//! | short       | the handshakes begun in this round, / 2   |
 //!
-//! | threads are | the next round's window    |
-//! |-------------|----------------------------|
-//! | free        | two more than were begun   |
-//! | short       | half as many as were begun |
+//! A token bucket applies in addition, but only while calls indicate overload. Calls earn its tokens, so if it always
+//! applied, it would lock out the clients that must reconnect after a failover before they can call.
 //!
-//! The token bucket applies only while calls show an overload. Its tokens are earned by calls, so after a failover it
-//! would lock out the clients that must connect before they can call.
-//!
-//! An election, a slow network and connections that stay silent delay no thread, so they don't shrink the window.
+//! Elections, slow networks and idle connections don't delay any thread, so they don't shrink the window.
 //!
 //! Invariants
-//! * Addresses that connect often can't use up the window of those that connect rarely.
+//! * Addresses that connect often can't use up the window of addresses that connect rarely.
 //!
-//! Not here: the bucket (`handshake_bucket.rs`), and how connections wait (`lib/transport/src/accept_queue.rs`).
+//! Not here: the token bucket (`handshake_bucket.rs`), and queueing connections (`lib/transport/src/accept_queue.rs`).
 
 use std::{net::IpAddr, time::Duration};
 

@@ -1,10 +1,13 @@
-//! Divides the limit on concurrent work among the classes of calls, and each class's share among the ledgers.
+//! Divides the concurrency limit fairly among the classes of calls, such as new transfers, imports and reads. Each
+//! class's share is then divided among the ledgers.
 //!
 //! Invariants
-//! * A class may use its share whatever the others do, and beyond it what they leave: reads and payments never stop
-//!   each other. The exception is a ledger whose own captures are backed up: its new batches start one at a time.
-//! * A ledger may likewise use its part of a class: a spike on one ledger doesn't starve another. Calls that wait for
-//!   capacity count as another ledger's, or they would get every place that becomes free.
+//! * A class can always use its own share, and may also borrow capacity that other classes don't use. So reads and
+//!   payments never starve each other. The exception is a ledger with a backlog of its own captures: its new batches
+//!   start one at a time.
+//! * Likewise, a ledger can always use its part of a class's share, so a traffic spike on one ledger doesn't starve
+//!   another. Calls that are waiting for capacity count as another ledger's, because they would otherwise take every
+//!   slot that becomes free.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,11 @@
-//! The calls that wait for capacity, in one queue for each class.
+//! The queues of calls that are waiting for capacity under the concurrency limit, one queue for each class of calls.
 //!
-//! Posts and voids start first, in their order of arrival. In the other classes the newest call starts first. During a
-//! long overload, the oldest calls would be answered only after their callers have given up.
+//! Posts and voids of pending transfers start first, in FIFO order. The other classes use LIFO order, because during a
+//! long overload the oldest calls would complete only after their callers have timed out.
 //!
 //! Invariants
-//! * When a call ends, its ledger's next waiter can take its place, however many calls of other ledgers are waiting.
+//! * When a call completes, the next waiting call of the same ledger can take its slot, however many calls of other
+//!   ledgers are waiting.
 //!
 //! Not here: how long a call waits (`concurrency.rs`), the memory of waiting calls (`limits/write_capacity.rs`).
 

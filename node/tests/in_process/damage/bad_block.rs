@@ -1,4 +1,4 @@
-//! The real file system, with one block that can't be read.
+//! A wrapper around the real file system that simulates one unreadable disk block.
 
 use std::{
     io,

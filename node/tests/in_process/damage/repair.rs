@@ -1,4 +1,4 @@
-//! Repairs of a damaged state or log entry, in a cluster that keeps accepting payments.
+//! Tests the repair of a damaged state or log entry while the cluster keeps accepting payments.
 
 use std::{
     fs::{self, OpenOptions},

@@ -1,8 +1,10 @@
-//! The HTTP operations of transactions: booking one step or a list of steps, and reading a transaction.
+//! The HTTP handlers for transactions: book one step (such as a hold or a capture) or a list of steps, and read a
+//! transaction.
 //!
 //! Invariants
-//! * 200 and 201 to a PUT mean that the step took effect as it was sent.
-//! * The problem of a refused step has the fields of its result, so `booked` and `state` say what stands.
+//! * A 200 or 201 response to a PUT means that the step took effect as it was sent.
+//! * The error response for a refused step includes the fields of a normal result, so `booked` and `state` show what is
+//!   currently in effect.
 
 use bytes::Bytes;
 use http::StatusCode;
