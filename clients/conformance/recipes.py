@@ -12,6 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
+from uuid import uuid4
 
 import jangbu
 from cluster import NODES, dev
@@ -20,8 +21,6 @@ ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs/guides/recipes/README.md"
 #: This page books on a cluster of its own, and has no table of postings.
 TESTING = INDEX.with_name("testing.md")
-#: This page isn't a recipe, but its example uses the recipes' setup.
-RETRIES = ROOT / "docs/concepts/retries.md"
 #: After a refusal, these functions are called with a new transaction id, so they need no further attempt.
 NEW_ID_EACH_TIME = {"payout.hold_balance", "promo-credit.sweep", "usage-credits.reserve", "usage-credits.expire_grants"}
 
@@ -45,8 +44,7 @@ def main():
         if page != TESTING:
             check_postings(page, booked_after(client, newest.timestamp if newest else 0))
         print("ok", page.name)
-    run(RETRIES, {})
-    print("ok", RETRIES.name)
+    check_no_attempt_left(sys.modules["common"])
 
 
 def run(page, variables):
@@ -88,6 +86,27 @@ def check_postings(page, booked):
         posting = tuple(cell.strip() for cell in row.split("|")[2:5])
         assert posting in booked, f"{page.name} shows {posting}, but the transfers from there on are {booked}"
         booked = booked[booked.index(posting) + 1 :]
+
+
+def check_no_attempt_left(common):
+    """Follows "If no attempt is left" in docs/reference/transactions.md, with the recipes' setup."""
+    ledger = 120
+    transactions, steps = common.client.transactions(ledger), jangbu.Steps(ledger)
+    alice = common.wallet_with(ledger, "alice", 50_00)
+    bank, shop = common.open_account(ledger, "bank"), common.open_account(ledger, "shop")
+
+    # An attacker uses up the capture's attempts, and the shop's own capture is refused.
+    with common.refused("transaction_not_found"):
+        transactions.capture("order-18", jangbu.ALL, attempt=65_535)
+    transactions.hold("order-18", [jangbu.Item(amount=50_00, code=2, sources=[jangbu.Source(alice)], to=shop)])
+    with common.refused("attempt_already_refused"):
+        transactions.capture("order-18", jangbu.ALL)
+
+    nothing = jangbu.Item(amount=0, code=30, sources=[jangbu.Source(bank)], to=shop)
+    common.client.together(steps.capture("order-18", jangbu.ALL), steps.pay(f"unblock:{uuid4()}", [nothing]))
+    assert common.balance(shop) == 50_00
+    assert transactions.capture("order-18", jangbu.ALL).status == "exists"
+    print("ok a step with no attempt left")
 
 
 main()
