@@ -109,6 +109,12 @@ on_cluster() {
     return 1
 }
 
+# Runs a command with the variables that a README's reader has.
+in_dev_shell() (
+    eval "$(jangbu dev env --dir "$CLUSTER")"
+    "$@"
+)
+
 test_python() {
     check_library python
 }
@@ -228,7 +234,7 @@ package_python() {
     pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
     PYTHONPATH=$work/site python3 python/examples/pay.py
-    (eval "$(jangbu dev env --dir "$CLUSTER")" && PYTHONPATH=$work/site python3 python/tests/readme.py)
+    PYTHONPATH=$work/site in_dev_shell python3 python/tests/readme.py
     PYTHONPATH=$work/site:conformance retried python3 python/tests/preload.py
     PYTHONPATH=$work/site retried conformance/service.py python3 python/examples/service.py
 }
@@ -238,7 +244,7 @@ package_typescript() {
     npm pack --silent --ignore-scripts --pack-destination "$work" ./typescript >/dev/null
     mkdir "$work/app"
     cp typescript/examples/*.js "$work/app"
-    node typescript/test/readme.js "${nodes[@]}" >"$work/app/readme.js"
+    node typescript/test/readme.js >"$work/app/readme.js"
     (
         cd "$work/app"
         echo '{"type": "module", "private": true}' >package.json
@@ -247,7 +253,7 @@ package_typescript() {
             --module nodenext --target es2022 --types node ./*.js
     )
     node "$work/app/pay.js"
-    node "$work/app/readme.js"
+    in_dev_shell node "$work/app/readme.js"
     retried conformance/service.py node "$work/app/service.js"
 }
 
@@ -258,7 +264,7 @@ package_java() {
     CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
     "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay
     cat java/README.md ../docs/reference/library-transfers.md >"$work/java-pages.md"
-    "${java[@]}" -cp "$work/java" io.jangbu.Readme "$work/java-pages.md" "$work/jangbu.jar" "${nodes[@]}"
+    in_dev_shell "${java[@]}" -cp "$work/java" io.jangbu.Readme "$work/java-pages.md" "$work/jangbu.jar"
     retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 }
 

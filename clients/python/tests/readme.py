@@ -1,14 +1,16 @@
 """Runs the `python` blocks of the README and of the page on single transfers as one program.
 
-It uses the cluster that its environment variables name.
+It then makes the calls that those pages only mention. It uses the cluster that its environment variables name.
 
 python3 tests/readme.py
 """
 
 import re
+from datetime import datetime, timezone
 from pathlib import Path
-from types import SimpleNamespace
 from unittest import TestCase
+
+from jangbu import Condition, Item, Refused, Source, StepRefused, Steps, Transfer
 
 library = Path(__file__).parent.parent
 program = {}
@@ -20,15 +22,23 @@ for page in (library / "README.md", library / "../../docs/reference/library-tran
         exec(compile(source, str(page), "exec"), program)  # noqa: S102 (running the page's code is the test)
 
 # A node's refusal has its status and its advice once.
-client, Refused, Transfer = program["client"], program["jangbu"].Refused, program["Transfer"]
+client = program["client"]
 with TestCase().assertRaisesRegex(Refused, r"^refused \(exceeds_refundable_amount\): [a-z ]+; the amount[^;]+$"):
     client.create_transfer(Transfer(client.next_id(), flags=["refund"], original_id=program["post"], amount=1))
 assert "a new limit" in str(Refused("exceeds_credits", ""))
 
+orders, wallet, shop = program["orders"], program["wallet"], program["shop"]
+coffee = [Item(amount=400, code=3, sources=[Source(wallet)], to=shop)]
+with TestCase().assertRaisesRegex(StepRefused, "below_min_balance"):
+    orders.hold(f"coffee:{wallet}", coffee, conditions=[Condition(wallet, min_balance=3301)])
+orders.hold(f"coffee:{wallet}", coffee, attempt=2, conditions=[Condition.unchanged(client.get_account(wallet))])
+steps = Steps(700)
+client.together(steps.void(f"coffee:{wallet}"), steps.hold(f"coffee:{wallet}:2", coffee))
 
-def store(events, cursor):
-    if events:
-        raise StopIteration
-
-
-TestCase().assertRaises(StopIteration, program["follow"], SimpleNamespace(cursor="0-0", store=store))
+assert client.get_account(wallet).to_json()["id"] == str(wallet)
+assert client.get_balance_at(wallet, datetime(2020, 1, 1, tzinfo=timezone.utc)) is None
+assert [hold.amount for hold in client.account_transfers(wallet, open=True, side="debit")] == [400]
+assert [line.balance_after for line in client.account_transfers(wallet, posted_only=True)] == [5000, 3200, 3700]
+assert not list(client.account_transfers(wallet, control=True, side="debit", reversed=True))
+assert list(client.query_transfers(reference="A-17", ledger=700))
+assert any(page.events for page in client.events("0-0", ledger=700))

@@ -1,7 +1,6 @@
-"""The attempt hook, and the traces that the README's hook makes with the OpenTelemetry SDK."""
+"""The attempt hook, and the traces that a hook makes with the OpenTelemetry SDK."""
 
 import asyncio
-import re
 import sys
 import threading
 import unittest
@@ -10,6 +9,7 @@ from contextvars import copy_context
 from pathlib import Path
 from unittest.mock import patch
 
+from opentelemetry import propagate, trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -26,13 +26,24 @@ OVERLOADED = {"status": 429, "reason": "OVERLOADED", "done": "no", "retry_after_
 FORBIDDEN = {"status": 403, "reason": "LEDGER_NOT_GRANTED", "done": "no"}
 
 
-def readme_hook(tracer):
-    readme = (clients / "python/README.md").read_text("utf-8")
-    source = re.search(r"## Tracing\n.*?```python\n(.*?)```", readme, re.DOTALL)[1]
-    program = {"jangbu": jangbu, "nodes": ["seoul:7403"], "credentials": {}}
-    exec(source, program)  # noqa: S102 (running the page's code is the test)
-    program["tracer"] = tracer
-    return program["trace_attempt"]
+def tracing_hook(tracer):
+    """Returns a hook that creates a span for each attempt, and sends its `traceparent`. The README links to it."""
+
+    def trace_attempt(attempt):
+        span = tracer.start_span(attempt.method, kind=trace.SpanKind.CLIENT)
+        span.set_attribute("url.full", attempt.node + attempt.path)
+        propagate.inject(attempt.headers, trace.set_span_in_context(span))
+
+        def on_end(status, error):
+            if error:
+                span.set_status(trace.StatusCode.ERROR, str(error))
+            else:
+                span.set_attribute("http.response.status_code", status)
+            span.end()
+
+        return on_end
+
+    return trace_attempt
 
 
 class InheritingThread(threading.Thread):
@@ -71,7 +82,7 @@ class Traces(unittest.IsolatedAsyncioTestCase):
         asyncio.get_running_loop().slow_callback_duration = 60  # loading certificates blocks the loop
         settings = {"timeout": 60, "attempt_timeout": 60, "connections_max": 2, "batching": batching}
         with self.tracer.start_as_current_span("caller that makes the client"):
-            return kind([f"http://{self.node.address}"], on_attempt=readme_hook(self.tracer), **settings)
+            return kind([f"http://{self.node.address}"], on_attempt=tracing_hook(self.tracer), **settings)
 
     async def check(self, client, calls, batching):
         await until(lambda: client._dispatcher()._queued_count() == CALLERS - 2)

@@ -2,12 +2,14 @@ package io.jangbu;
 
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 
-/** Runs the Java blocks of a page as one program on a real cluster. Arguments: PAGE CLASSPATH NODE… */
+/**
+ * Runs the Java blocks of a page as one program, followed by the calls that the page only mentions. The program needs
+ * the variables that {@code jangbu dev env} sets. Arguments: PAGE CLASSPATH
+ */
 final class Readme {
     private static final String PROGRAM = """
             import io.jangbu.*;
@@ -19,9 +21,32 @@ final class Readme {
             import java.util.function.*;
 
             class Blocks {
-                public static void main(String[] nodes) {
-                    String ca = System.getenv("JANGBU_CA"), token = System.getenv("JANGBU_TOKEN");
+                public static void main(String[] arguments) {
                     %s
+
+                    String first = "coffee:" + wallet, second = first + ":2";
+                    Item cup = Item.of("coffee", 400).withCode(3).from(Source.upToBalance(wallet)).to(payee);
+                    Account account = client.getAccount(wallet).orElseThrow();
+                    try {
+                        StepOptions tooHigh = new StepOptions().conditions(Condition.minBalance(wallet, 3301));
+                        orders.with(tooHigh).hold(first, List.of(cup), 60);
+                        throw new AssertionError("the condition was ignored");
+                    } catch (JangbuException.StepRefused refused) {
+                        StepOptions next = new StepOptions().attempt(refused.nextAttempt());
+                        orders.with(next.conditions(Condition.unchanged(account))).hold(first, List.of(cup), 60);
+                    }
+                    Steps steps = new Steps(700);
+                    client.together(List.of(steps.voidHold(first), steps.hold(second, List.of(cup), 60)));
+
+                    assert account.toJson().get("id").equals(wallet.toString());
+                    assert client.getBalanceAt(wallet, Instant.parse("2020-01-01T00:00:00Z")).isEmpty();
+                    assert client.accountTransfers(wallet, Map.of("open", true, "side", "debit")).iterator().hasNext();
+                    assert client.accountTransfers(wallet, Map.of("posted_only", true)).iterator().hasNext();
+                    assert client.queryTransfers(Map.of("reference", "A-17", "ledger", 700)).iterator().hasNext();
+                    assert client.events("0-0", Map.of("ledger", 700)).iterator().next().cursor() != null;
+
+                    AsyncClient async = client.async().withTimeout(Duration.ofSeconds(5));
+                    async.transactions(700).captureAll(second).thenCompose(result -> async.getAccount(payee)).join();
                 }
             }
             """;
@@ -34,8 +59,7 @@ final class Readme {
                 .collect(Collectors.joining());
         Path source = Files.writeString(Files.createTempFile("Blocks", ".java"), PROGRAM.formatted(blocks));
         source.toFile().deleteOnExit();
-        List<String> command = new ArrayList<>(List.of("java", "-ea", "-cp", arguments[1], source.toString()));
-        command.addAll(List.of(arguments).subList(2, arguments.length));
+        List<String> command = List.of("java", "-ea", "-cp", arguments[1], source.toString());
         System.exit(new ProcessBuilder(command).inheritIO().start().waitFor());
     }
 
