@@ -12,7 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::{View, shortened, sources};
 use crate::{
-    group::{Group, condition::ask_voters},
+    group::{
+        Group,
+        condition::{ask_voters, is_quorum},
+    },
     process::Process,
 };
 
@@ -61,8 +64,7 @@ pub(super) async fn try_to_leave(process: &Process, membership: &StoredMembershi
         if reply.is_healthy_voter && !reply.is_leaving && (!reply.is_damaged || counted == Counted::AlsoDamaged) {
             staying.insert(id);
         }
-        let has_majority = |voters: &BTreeSet<u64>| voters.intersection(&staying).count() > voters.len() / 2;
-        if membership.get_joint_config().iter().all(has_majority) {
+        if is_quorum(membership, &staying) {
             return true;
         }
     }
