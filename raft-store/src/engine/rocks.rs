@@ -271,8 +271,7 @@ impl RocksEngine {
     /// Returns the paths of the live tables, of RocksDB's file `CURRENT`, and of the manifest that `CURRENT` names.
     fn needed_files(&self) -> Result<Vec<PathBuf>, StoreError> {
         let tables = self.db.live_files().map_err(|error| self.failed("listing the tables of", error))?;
-        let mut paths: Vec<PathBuf> =
-            tables.iter().map(|table| self.dir.join(table.name.trim_start_matches('/'))).collect();
+        let mut paths: Vec<PathBuf> = tables.iter().map(|table| self.dir.join(file_name(table))).collect();
         let current = self.dir.join("CURRENT");
         if let Ok(manifest) = std::fs::read_to_string(&current) {
             paths.push(self.dir.join(manifest.trim_end()));
