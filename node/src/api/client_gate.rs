@@ -64,7 +64,7 @@ impl ClientGate {
             _ => Rejection::of(error).unwrap_or(Rejection::InvalidToken),
         };
         // A writer's credential isn't meant for the operator's calls, so their refusal shows no fault.
-        let counted_name = claimed_name.as_deref().filter(|_| path.starts_with(LEDGER_CALLS));
+        let counted_name = if path.starts_with(LEDGER_CALLS) { claimed_name.as_deref() } else { None };
         self.outcomes.note_rejected_credential(counted_name, rejection);
         if rejection == Rejection::NotPermitted && is_write(path) {
             self.outcomes.count_write(WriteOutcome::Denied);

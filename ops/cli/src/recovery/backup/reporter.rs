@@ -79,7 +79,9 @@ async fn report(global: GlobalOptions, location: String, stored_index: Arc<Atomi
         // The backup itself reports unreachable nodes. A node that refuses the report leaves it unmonitored.
         let refusal =
             failures.into_iter().find(|failure| failure.kind == Kind::Conflict).map(|failure| failure.message);
-        if let Some(message) = refusal.as_ref().filter(|_| refusal != last_refusal) {
+        if let Some(message) = &refusal
+            && refusal != last_refusal
+        {
             output::note(format!("warning: the cluster doesn't monitor this backup: {message}"));
         }
         last_refusal = refusal;
