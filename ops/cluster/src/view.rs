@@ -32,7 +32,6 @@ pub struct View {
     pub payment_p99_seconds: Option<f64>,
     pub shed_per_second: Option<f64>,
     pub replicas: Replicas,
-    pub problems: Vec<String>,
     pub suspension: Suspension,
     pub nodes: Vec<Row>,
 }
@@ -91,7 +90,6 @@ impl View {
             payment_p99_seconds: percentile(0.99, payments(&intervals)),
             shed_per_second: rate(&intervals, "jangbu_shed_total", |_| true, seconds),
             replicas: replicas(&statuses),
-            problems: health.problems,
             suspension: health.suspension,
             nodes,
         }
