@@ -1,14 +1,13 @@
 //! Checks that the relative links and anchors in the repository's Markdown files resolve.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::Path};
+
+use crate::repository_files;
 
 #[test]
 fn relative_links_and_anchors_in_markdown_resolve() {
     let mut broken = Vec::new();
-    for file in markdown_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")) {
+    for file in repository_files().into_iter().filter(|file| is_markdown(file)) {
         let text = prose(&file).join("\n");
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.contains(':')) {
@@ -23,14 +22,8 @@ fn relative_links_and_anchors_in_markdown_resolve() {
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
 }
 
-fn markdown_files(path: &Path) -> Vec<PathBuf> {
-    if path.extension().is_some_and(|extension| extension == "md") {
-        return vec![path.to_owned()];
-    }
-    let skipped = [".git", ".venv", "target", "node_modules"];
-    let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    let entries = entries.filter(|entry| !skipped.iter().any(|name| entry.file_name() == *name));
-    entries.flat_map(|entry| markdown_files(&entry.path())).collect()
+fn is_markdown(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| extension == "md")
 }
 
 /// Returns the lines outside of fenced code blocks.

@@ -1,21 +1,16 @@
 //! Checks that comments in the repository's sources keep to the line width, which no formatter enforces for them.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::Path};
+
+use crate::repository_files;
 
 /// The line width in characters, as in `rustfmt.toml`.
 const COLUMNS_MAX: usize = 120;
 
-/// The directories and files that aren't our sources.
-const SKIPPED: [&str; 6] = [".git", ".venv", "target", "dist", "node_modules", "lit-html.js"];
-
 #[test]
 fn comments_keep_to_the_line_width() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the repository exists");
     let mut too_wide = Vec::new();
-    for file in files_in(&root) {
+    for file in repository_files() {
         let Some(markers) = comment_markers(&file) else { continue };
         let source = fs::read_to_string(&file).expect("a source is text");
         for (index, line) in source.lines().enumerate() {
@@ -50,19 +45,4 @@ fn is_too_wide_comment(line: &str, markers: &[&str]) -> bool {
         [first, ..] if markers.contains(first) => true,
         _ => words.contains(&markers[0]),
     }
-}
-
-fn files_in(directory: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        if SKIPPED.iter().any(|name| entry.file_name() == *name) {
-            continue;
-        }
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            files.extend(files_in(&entry.path()));
-        } else {
-            files.push(entry.path());
-        }
-    }
-    files
 }
