@@ -8,6 +8,7 @@
 //!     library           builds a library's load generator, from bench/lab/rides/
 //!     generator         runs rides through a load generator;  rust_generator: the Rust library's, in this process
 //!     transfers         the workload of the plain clients;  plain_client, grpc_connection, http_client: those clients
+//!     failures          the names of the plain clients' failures
 //!     observer          health probes, elections, and an import under load
 //!     measurement       the results of one spike;  report: their medians, and the targets
 //! ```
@@ -19,6 +20,7 @@
 //! * The exit code is 0 only if every run is complete, and no target is missed.
 
 mod access;
+mod failures;
 mod generator;
 mod grpc_connection;
 mod http_client;

@@ -25,9 +25,9 @@ mod rides;
 mod schedule;
 
 use std::{
-    fs,
+    fs, io,
     panic::AssertUnwindSafe,
-    path::{self, PathBuf},
+    path::{self, Path, PathBuf},
     time::Duration,
 };
 
@@ -110,7 +110,7 @@ impl Arguments {
             soak.report.add_failure("the run is complete", failure);
         }
         soak.report.conclude();
-        soak.report.write(&self.report)?;
+        write_report(&soak.report, &self.report)?;
         output::show(output, &soak.report, Report::text)?;
         ended?;
         if !soak.report.verdict.passed {
@@ -186,7 +186,7 @@ impl Soak<'_> {
             Err(failure) if failure.kind.is_signal() => return Err(failure),
             Err(failure) => self.report.add_failure(what, &failure),
         }
-        self.report.write(&self.arguments.report)
+        write_report(&self.report, &self.arguments.report)
     }
 
     /// Injects a fault in the middle of each interval, and takes samples between the faults.
@@ -198,7 +198,7 @@ impl Soak<'_> {
             let steps = text::grouped(rides.steps_count());
             output::note(format!("{steps:>9} steps booked; fault {number} of {faults_count}: {}", fault.name()));
             self.inject(fault, rides).await.context(fault.name())?;
-            self.report.write(&self.arguments.report)?;
+            write_report(&self.report, &self.arguments.report)?;
         }
         self.sample_until(self.arguments.duration, rides).await?;
         Ok(format!("{faults_count} faults"))
@@ -250,4 +250,12 @@ async fn run_phase<T>(phase: impl Future<Output = Result<T>>) -> Result<T, Failu
             Err(_) => Err(Failure::general("an assertion failed: see standard error")),
         },
     }
+}
+
+/// Writes `soak.json` and `soak.svg`.
+fn write_report(report: &Report, directory: &Path) -> Result<(), Failure> {
+    let context = || format!("writing the report to {}", directory.display());
+    let json = serde_json::to_string_pretty(report).map_err(io::Error::other)?;
+    fs::write(directory.join("soak.json"), json).during(context)?;
+    fs::write(directory.join("soak.svg"), chart::svg(report)).during(context)
 }

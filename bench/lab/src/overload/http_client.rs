@@ -13,11 +13,8 @@ use jangbu_program::credentials::SharedTransport;
 use jangbu_proto::json::TransferView;
 use serde::Deserialize;
 
-use super::plain_client::OUTCOME_UNKNOWN;
+use super::failures::{HELD_BACK, OUTCOME_UNKNOWN};
 use crate::http_pool::{self, Pool};
-
-/// The failure of a request for which the client has no connection.
-pub const HELD_BACK: &str = "held_back";
 
 /// Requests in flight, each on a connection of its own. Further ones are held back.
 pub(super) const CONNECTIONS_MAX: usize = 32;

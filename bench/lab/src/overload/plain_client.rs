@@ -24,13 +24,10 @@ use tokio::{
 use tonic::{Code, Status};
 
 use super::{
+    failures::{NO_REPLY_IN_TIME, OUTCOME_UNKNOWN},
     grpc_connection::GrpcConnection,
     http_client::{self, HttpClient},
 };
-
-/// The failures after which a request may have been carried out.
-pub const NO_REPLY_IN_TIME: &str = "no_reply_in_time";
-pub const OUTCOME_UNKNOWN: &str = "outcome_unknown";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {

@@ -14,10 +14,10 @@ use jangbu_program::{failure::Failure, output::Output};
 
 use super::{
     TIMEOUT, Workload,
-    http_client::HELD_BACK,
+    failures::{HELD_BACK, NO_REPLY_IN_TIME, OUTCOME_UNKNOWN},
     measurement::{Measurement, SECONDS_BEFORE_SPIKE, Spike, share},
     observer::Observer,
-    plain_client::{NO_REPLY_IN_TIME, OUTCOME_UNKNOWN, PlainClient, Protocol},
+    plain_client::{PlainClient, Protocol},
 };
 use crate::{capacity, results::recovered_after};
 

@@ -1,6 +1,6 @@
-//! The samples and the verdict of a soak, as text and as files. Each `second` counts from the beginning of the load.
+//! The samples and the verdict of a soak, as text and as JSON. Each `second` counts from the beginning of the load.
 
-use std::{fs, io, path::Path};
+use std::path::Path;
 
 use anyhow::Result;
 use jangbu_cli::{
@@ -8,13 +8,9 @@ use jangbu_cli::{
     development::load::tally::Quantiles,
     recovery::backup::megabytes,
 };
-use jangbu_program::{
-    failure::{Failure, IoContext as _},
-    output,
-};
+use jangbu_program::{failure::Failure, output};
 use serde::Serialize;
 
-use super::chart;
 use crate::{results, usage};
 
 #[derive(Serialize)]
@@ -105,14 +101,6 @@ impl Report {
     /// Decides whether the run has passed, after its last check.
     pub fn conclude(&mut self) {
         self.verdict.passed = self.verdict.checks.iter().all(|check| check.passed);
-    }
-
-    /// Writes `soak.json` and `soak.svg`.
-    pub fn write(&self, directory: &Path) -> Result<(), Failure> {
-        let context = || format!("writing the report to {}", directory.display());
-        let json = serde_json::to_string_pretty(self).map_err(io::Error::other)?;
-        fs::write(directory.join("soak.json"), json).during(context)?;
-        fs::write(directory.join("soak.svg"), chart::svg(self)).during(context)
     }
 
     /// Returns a table of the growth in the second half of the run, and the verdict.
