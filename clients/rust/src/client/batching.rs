@@ -45,10 +45,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{
-    is_all_at_limit,
-    step_queues::{Class, LATE},
-};
+use super::{is_all_at_limit, steps::Class};
 use crate::{
     AppliedAt, Client, ClientError, Created, Read,
     attempts::Kind,
@@ -70,6 +67,9 @@ const CALL_ITEMS_MAX: usize = 16;
 
 /// The most calls of a batch of transfers or ids, so that it fits into one request.
 const CALLS_MAX: usize = EVENTS_MAX / CALL_ITEMS_MAX;
+
+/// The longest that a guest waits, and the response time beyond which the queues for steps separate.
+pub(super) const LATE: Duration = Duration::from_millis(100);
 
 /// A guest's wait, and the backoff after a refusal, last at most a call's time limit divided by this number.
 const SHORT_WAIT_DIVISOR: u32 = 5;

@@ -22,49 +22,17 @@ use std::{
     time::Duration,
 };
 
-use jangbu_ledger::{Step, StepKind};
+use jangbu_ledger::Step;
 use tokio::time::Instant;
 
 use super::{
-    batching::{Batcher, Role},
-    steps::{AppliedSteps, check_admitted, only_ends_a_hold},
+    batching::{Batcher, LATE, Role},
+    steps::{AppliedSteps, Class, check_admitted},
 };
 use crate::{Client, ClientError, RetryTimer, attempts::Kind};
 
-/// The longest that a guest waits, and the response time beyond which the queues separate.
-pub(super) const LATE: Duration = Duration::from_millis(100);
-
 /// The shortest time for which the queues separate. An overload renews it, and a single stall costs little throughput.
 const SEPARATION_MIN: Duration = Duration::from_millis(500);
-
-/// What the steps of a call do, which decides their queue.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
-    /// The call has only payments and holds.
-    NewWork,
-    /// The call has only voids, and captures without sources. A node admits these first.
-    EndsHold,
-    /// The call has a capture or void, and also takes new money. It is urgent for the client, but not for a node.
-    EndsHoldWithNewWork,
-    /// The call has a capture or void, and a refund. It is sent directly, because queued refunds can be shed.
-    EndsHoldWithRefund,
-    /// The call has a refund, which reads the disk, and no capture or void.
-    Refund,
-}
-
-impl Class {
-    pub(super) fn of(steps: &[Step]) -> Self {
-        let ends_hold = steps.iter().any(|step| matches!(step.kind(), StepKind::Capture | StepKind::Void));
-        let has_refund = steps.iter().any(|step| step.kind() == StepKind::Refund);
-        match (ends_hold, has_refund) {
-            (false, false) => Self::NewWork,
-            (true, false) if steps.iter().all(only_ends_a_hold) => Self::EndsHold,
-            (true, false) => Self::EndsHoldWithNewWork,
-            (true, true) => Self::EndsHoldWithRefund,
-            (false, true) => Self::Refund,
-        }
-    }
-}
 
 /// The queues for the steps of one client.
 pub(super) struct StepQueues {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Name, Step, StepResult, TransactionLookup};
+use jangbu_ledger::{Name, Step, StepKind, StepResult, TransactionLookup};
 use jangbu_proto::{Malformed, jangbu::v1, reason, request::Priority};
 
 use super::{missing, streamed, stub};
@@ -18,6 +18,35 @@ use crate::{
 
 /// The log position of a request of steps, and the result of each step.
 pub(super) type AppliedSteps = (AppliedAt, Vec<StepResult>);
+
+/// What the steps of a call do, which decides their queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    /// The call has only payments and holds.
+    NewWork,
+    /// The call has only voids, and captures without sources. A node admits these first.
+    EndsHold,
+    /// The call has a capture or void, and also takes new money. It is urgent for the client, but not for a node.
+    EndsHoldWithNewWork,
+    /// The call has a capture or void, and a refund. It is sent directly, because queued refunds can be shed.
+    EndsHoldWithRefund,
+    /// The call has a refund, which reads the disk, and no capture or void.
+    Refund,
+}
+
+impl Class {
+    pub(super) fn of(steps: &[Step]) -> Self {
+        let ends_hold = steps.iter().any(|step| matches!(step.kind(), StepKind::Capture | StepKind::Void));
+        let has_refund = steps.iter().any(|step| step.kind() == StepKind::Refund);
+        match (ends_hold, has_refund) {
+            (false, false) => Self::NewWork,
+            (true, false) if steps.iter().all(only_ends_a_hold) => Self::EndsHold,
+            (true, false) => Self::EndsHoldWithNewWork,
+            (true, true) => Self::EndsHoldWithRefund,
+            (false, true) => Self::Refund,
+        }
+    }
+}
 
 /// Steps of transactions. Most applications use these calls through [`Client::transactions`].
 impl Client {
@@ -93,7 +122,7 @@ impl Client {
 }
 
 /// Returns whether a step takes no money but what is held. An overloaded node admits such steps for longest.
-pub(super) fn only_ends_a_hold(step: &Step) -> bool {
+fn only_ends_a_hold(step: &Step) -> bool {
     Priority::of_step(step) == Priority::PostOrVoid
 }
 
