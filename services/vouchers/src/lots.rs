@@ -13,7 +13,6 @@ use jangbu_client::{Account, AccountId, Transfer};
 
 use crate::{
     chart::{Chart, code},
-    opening::Origin,
     terms::Day,
     transaction::{Memo, number_of},
 };
@@ -65,6 +64,27 @@ impl Lot {
 
     pub fn used(&self) -> u128 {
         self.amount - self.rest
+    }
+}
+
+/// The purchase, from another operator, of which an opening balance is the rest. `opening.rs` encodes it.
+pub(crate) struct Origin {
+    pub(crate) day: Day,
+    pub(crate) amount: u128,
+    /// The state's share of `amount`.
+    pub(crate) subsidy: u128,
+}
+
+impl Origin {
+    /// Decodes the purchase from a credit. Returns `None` unless the credit is an opening balance with a refund right.
+    pub(crate) fn of(chart: &Chart, credit: &Transfer) -> Option<Origin> {
+        let amount = u128::from(credit.user_data_64 >> 32);
+        let subsidy = u128::from(credit.user_data_64 as u32);
+        let is_valid = credit.code == code::OPENING
+            && amount >= credit.amount.0.max(subsidy).max(1)
+            && credit.user_data_128 != 0
+            && credit.id == chart.opening_id(credit.credit_account_id, credit.user_data_128);
+        is_valid.then_some(Origin { day: Day(credit.user_data_32), amount, subsidy })
     }
 }
 

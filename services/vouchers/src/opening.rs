@@ -35,27 +35,6 @@ use crate::{
 /// The first line of a file of lots. The day is last, so that a truncated file is invalid and doesn't lower a subsidy.
 pub const HEADER: &str = "wallet,lot,remaining,purchase_amount,subsidy,purchase_day";
 
-/// The purchase, from another operator, of which an opening balance is the rest.
-pub(crate) struct Origin {
-    pub(crate) day: Day,
-    pub(crate) amount: u128,
-    /// The state's share of `amount`.
-    pub(crate) subsidy: u128,
-}
-
-impl Origin {
-    /// Decodes the purchase from a credit. Returns `None` unless the credit is an opening balance with a refund right.
-    pub(crate) fn of(chart: &Chart, credit: &Transfer) -> Option<Origin> {
-        let amount = u128::from(credit.user_data_64 >> 32);
-        let subsidy = u128::from(credit.user_data_64 as u32);
-        let is_valid = credit.code == code::OPENING
-            && amount >= credit.amount.0.max(subsidy).max(1)
-            && credit.user_data_128 != 0
-            && credit.id == chart.opening_id(credit.credit_account_id, credit.user_data_128);
-        is_valid.then_some(Origin { day: Day(credit.user_data_32), amount, subsidy })
-    }
-}
-
 /// What a file of lots adds to the ledger.
 #[derive(Debug)]
 pub struct Import {

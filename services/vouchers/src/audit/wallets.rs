@@ -8,7 +8,7 @@ use jangbu_client::{AccountId, Transfer};
 use super::{Checked, DECISION_MAX_NS, Phase, rule};
 use crate::{
     chart::{Chart, Kind, code},
-    opening::Origin,
+    lots::Origin,
     terms::{Day, Form, Scheme},
     transaction::{Memo, number_of},
 };

@@ -27,7 +27,7 @@ use jangbu_client::{AccountId, Step, TransactionState, Transfer};
 use super::{
     AT_ONCE, Execution, Failure, Purchase, Vouchers, authorize,
     booking::{failure_of, first_leg, require_booked},
-    purchases::{BANK_REFUSED, Order},
+    purchases::{BANK_REFUSED, NOTE_UNAVAILABLE, Order},
 };
 use crate::{
     actor::Actor,
@@ -49,8 +49,6 @@ const SERIALS_MAX: usize = 100;
 const WRONG_CODES_MAX: u32 = 10;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
-pub(super) const NOTE_UNAVAILABLE: Refusal =
-    refusal("note_unavailable", "one of the notes has already been sold or cancelled");
 const NOT_GENUINE: Refusal = refusal("note_not_genuine", "the code doesn't match any printed note");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

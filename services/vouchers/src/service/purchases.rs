@@ -16,7 +16,6 @@ use super::{
     DIFFERENT_BODY, Execution, Failure, Vouchers, authorize,
     booking::{FROZEN, REFUSED_BEFORE, failure_of, require_booked},
     check_amount,
-    paper::NOTE_UNAVAILABLE,
     wallets::check_account,
 };
 use crate::{
@@ -36,6 +35,8 @@ const PRICE_INCREASED: Refusal =
     refusal("price_increased", "the price is higher than the price that was confirmed, and nothing was charged");
 pub(super) const BANK_REFUSED: Refusal =
     refusal("bank_refused", "the bank didn't make the payment, and nothing was charged");
+pub(super) const NOTE_UNAVAILABLE: Refusal =
+    refusal("note_unavailable", "one of the notes has already been sold or cancelled");
 
 /// A purchase that the bank has paid for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
