@@ -22,10 +22,7 @@ pub use self::member_changes::{HostAction, MemberChanges};
 use crate::{
     auditor::{Books, call_text, limits::Limits, records::*},
     injected_fault::InjectedFault,
-    invariants::{
-        self, AcknowledgedMember, Disks, Invariant, Notice, Observation, leaders_stay::Election,
-        payments_go_on::HealthyPeriod,
-    },
+    invariants::{self, AcknowledgedMember, Disks, Invariant, Notice, Observation, leaders_stay::Election},
     mark_detection,
     marks::Mark,
     plan::{GrowthStage, Network},
@@ -38,6 +35,13 @@ pub const SKIPPED: &str = "skipped";
 // The parameters of the 64-bit FNV-1a hash, which is enough to tell two traces apart.
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
+
+/// A period in which one majority was healthy and connected.
+#[derive(Debug, Clone, Copy)]
+pub struct HealthyPeriod {
+    pub from_ns: u64,
+    pub to_ns: u64,
+}
 
 /// What the consumer has stored.
 #[derive(Default)]

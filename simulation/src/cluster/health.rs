@@ -11,7 +11,10 @@
 
 use super::{Cluster, NodeBits, NodeState, has_node, node_bit, revert::Revert, settings::Setting};
 use crate::{
-    disk::DiskFaults, invariants::payments_go_on::HealthyPeriod, links::Link, recorder::Phase, time::NS_PER_MS,
+    disk::DiskFaults,
+    links::Link,
+    recorder::{HealthyPeriod, Phase},
+    time::NS_PER_MS,
 };
 
 /// The simulated time between two checks of the majorities.

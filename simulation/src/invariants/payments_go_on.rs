@@ -18,6 +18,7 @@ use crate::{
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
     injected_fault::{InjectedFault, NO_FAULT},
     plan::Network,
+    recorder::HealthyPeriod,
     time::{NS_PER_MS, as_seconds},
     vouchers,
 };
@@ -30,13 +31,6 @@ const FAULT_MARGIN_NS: u64 = 500_000_000;
 
 /// The label of a pause during which several kinds of faults were active.
 const SEVERAL: &str = "several at once";
-
-/// A period in which one majority was healthy and connected.
-#[derive(Debug, Clone, Copy)]
-pub struct HealthyPeriod {
-    pub from_ns: u64,
-    pub to_ns: u64,
-}
 
 /// A time without an acknowledged payment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
