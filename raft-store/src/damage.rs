@@ -6,27 +6,13 @@
 //!
 //! Not here: finding damage (`reader/scrub.rs`), and repairing it (`snapshot/repair.rs`).
 
-use std::{fmt::Display, path::Path};
-
-use jangbu_raft_log::{error::StoreError, panics::poisoned};
+use jangbu_raft_log::panics::poisoned;
 
 use crate::{
     engine::{DAMAGE_MARKER, Engine},
+    read_error::is_read_error,
     snapshot::Snapshots,
 };
-
-/// The words that identify a read error in the description of damage.
-const UNREADABLE: &str = "is unreadable:";
-
-/// Returns the error for a file of the state or of a snapshot that the disk has failed to read.
-pub(crate) fn unreadable(path: &Path, error: impl Display) -> StoreError {
-    StoreError::Corrupt(format!("{} {UNREADABLE} {error}", path.display()))
-}
-
-/// Returns whether `damage` describes a failed read, as opposed to wrong or missing data.
-pub fn is_read_error(damage: &str) -> bool {
-    damage.contains(UNREADABLE)
-}
 
 impl Snapshots {
     /// Marks a state as damaged, unless it is no longer in use or has such a mark already. Blocks on the disk.

@@ -29,6 +29,7 @@ pub mod group_directory;
 pub mod inspect;
 pub mod journal;
 mod loader;
+mod read_error;
 pub mod reader;
 pub mod recover;
 pub mod refusals;
@@ -57,7 +58,6 @@ use engine::{EngineFactory, rocks::RocksEngines};
 use type_config::StoredMembership;
 use vfs::{StdVfs, Vfs};
 
-pub use damage::is_read_error;
 pub use engine::Scrubbed;
 pub use flushed_state::FilterUsage;
 pub use jangbu_control as control;
@@ -66,7 +66,8 @@ pub use jangbu_raft_log::{
     LogId, LogScrub, LogSetup, LogStats, LogStore, RecentMean, StoreError, SyncHistogram, TypeConfig, Vote, blocking,
     identity, log, log_id, manifest, panics, responder, runtime, type_config, vfs,
 };
-pub use loader::StoreLoader;
+pub use loader::{StoreLoader, UNFINISHED_RESTORE_FILE};
+pub use read_error::is_read_error;
 pub use reader::{MissingStart, Page, Read, ScrubPass, ScrubStep, StateReader, VerifyReport};
 pub use snapshot::{
     SnapshotData,

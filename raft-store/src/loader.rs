@@ -8,7 +8,7 @@
 //!
 //! Not here: recovering the log (`raft-store/log`), preparing a replacement for the state (`snapshot/repair.rs`).
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use jangbu_ledger::HashKey;
 
@@ -19,10 +19,23 @@ use crate::{
     flush::Flusher,
     flushed_state::FlushedState,
     group_directory::GroupDirectory,
-    restore,
     snapshot::{self, Snapshots},
     state::ReplicaState,
+    vfs::Vfs,
 };
+
+/// The file that marks a data directory whose restore hasn't finished. The program that restores creates it first,
+/// and removes it last.
+pub const UNFINISHED_RESTORE_FILE: &str = "restored-from";
+
+/// Fails if a restore into `data_dir` hasn't finished.
+pub(crate) fn check_restore_finished(vfs: &dyn Vfs, data_dir: &Path) -> Result<(), StoreError> {
+    if !vfs.exists(&data_dir.join(UNFINISHED_RESTORE_FILE)) {
+        return Ok(());
+    }
+    let reason = "a restore was interrupted; run the same `jangbu backup restore` command again to finish it".into();
+    Err(StoreError::Refused { path: data_dir.to_owned(), reason })
+}
 
 /// A locked data directory whose log is open, and whose state has yet to be loaded.
 pub struct StoreLoader {
@@ -62,7 +75,7 @@ impl StoreLoader {
                 let directory = DataDirectory::open(vfs.clone(), &data_dir, node_id)?;
                 directory.check_active()?;
                 if opener == Opener::Node {
-                    restore::check_finished(&*vfs, &data_dir)?;
+                    check_restore_finished(&*vfs, &data_dir)?;
                 }
                 if !directory.is_initialized() && has_ledger_data(&group_directory)? {
                     let reason = "the file is missing, although the directory contains state data";

@@ -43,7 +43,8 @@ pub use self::history::{History, Position};
 use crate::{
     Fatal, Keys, LogConfig, StoreError,
     inspect::Inspector,
-    restore::{self, AuditNote, GROUP, RestoreError, append_single_member},
+    loader::check_restore_finished,
+    restore::{AuditNote, GROUP, RestoreError, append_single_member},
     snapshot,
 };
 
@@ -84,7 +85,7 @@ impl Survivor {
     /// like every method in this module.
     pub fn open(data_dir: &Path, inspector: Inspector) -> Result<Survivor, RestoreError> {
         let refuse = |reason: String| StoreError::Refused { path: data_dir.to_owned(), reason };
-        restore::check_finished(&StdVfs, data_dir)?;
+        check_restore_finished(&StdVfs, data_dir)?;
         let state = inspector.state_for_recovery()?;
         if let Some(reason) = state.fenced {
             return Err(refuse(format!("this replica was fenced: {reason}")).into());

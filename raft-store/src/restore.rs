@@ -11,7 +11,7 @@
 //! be resumed.
 //!
 //! Invariants
-//! * No node starts with the directory while it contains the file [`UNFINISHED_FILE`].
+//! * No node starts with the directory while it contains the file [`crate::UNFINISHED_RESTORE_FILE`].
 //! * Entries are applied in order and without a gap, and each log id must be a valid successor of the previous log id.
 //! * The new cluster has its own id, so the nodes of the old and the new cluster refuse each other.
 //! * The new cluster starts with writes suspended.
@@ -38,7 +38,6 @@ use jangbu_raft_log::{
     log_store::LogStore,
     manifest::{Manifest, hex},
     type_config::{Command, Entry, LeaderId, LogId, Vote, decode_entry, log_id},
-    vfs::Vfs,
 };
 use openraft::{
     EntryPayload, RaftLogReader as _,
@@ -58,19 +57,6 @@ use crate::{
 
 /// A node has one group so far.
 pub(crate) const GROUP: u32 = 0;
-
-/// The file that marks a data directory whose restore hasn't finished. The caller creates it before anything else, and
-/// removes it last.
-pub const UNFINISHED_FILE: &str = "restored-from";
-
-/// Fails if a restore into `data_dir` hasn't finished.
-pub(crate) fn check_finished(vfs: &dyn Vfs, data_dir: &Path) -> Result<(), StoreError> {
-    if !vfs.exists(&data_dir.join(UNFINISHED_FILE)) {
-        return Ok(());
-    }
-    let reason = "a restore was interrupted; run the same `jangbu backup restore` command again to finish it".into();
-    Err(StoreError::Refused { path: data_dir.to_owned(), reason })
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {

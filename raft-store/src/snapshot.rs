@@ -45,10 +45,10 @@ use openraft::storage::RaftSnapshotBuilder;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    damage::{is_read_error, unreadable},
     engine::Engine,
     flush::Flushing,
     group_directory::GroupDirectory,
+    read_error::{is_read_error, unreadable},
     state_header::StateHeader,
 };
 

@@ -17,7 +17,7 @@ use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogRequest, StatusReply},
     reason,
 };
-use jangbu_raft_store::restore::UNFINISHED_FILE;
+use jangbu_raft_store::UNFINISHED_RESTORE_FILE;
 use jangbu_tests::{
     Cluster, DEADLINE, Node, NodeClient, Payments, Process, Settings, Signal, Sizes, Storage, StorageFault, Workload,
     check_history, damage, jangbu, jangbud, payment, replicas_agree, until, until_ok,
@@ -1049,12 +1049,12 @@ fn restore_but_for_the_last_step(location: &str, into: &str, more: &[&str]) -> V
         listed["cluster_id"].as_str().expect("an id"),
         newest["digest"].as_str().expect("a digest")
     );
-    fs::write(Path::new(into).join(UNFINISHED_FILE), source).expect("it was made");
+    fs::write(Path::new(into).join(UNFINISHED_RESTORE_FILE), source).expect("it was made");
     told
 }
 
 fn is_complete_restore(directory: &str) -> bool {
-    Path::new(directory).exists() && !Path::new(directory).join(UNFINISHED_FILE).exists()
+    Path::new(directory).exists() && !Path::new(directory).join(UNFINISHED_RESTORE_FILE).exists()
 }
 
 #[tokio::test(flavor = "multi_thread")]

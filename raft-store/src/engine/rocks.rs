@@ -29,7 +29,7 @@ use super::{
     Change, DAMAGE_MARKER, Engine, EngineFactory, Row, RowRef, Rows, SCAN_AHEAD_BYTES, Staged, Usage, Visit,
     WriteBatch, deleted_files,
 };
-use crate::{codec::verify_checksum, damage::unreadable, schema::Family, snapshot::is_immutable};
+use crate::{codec::verify_checksum, read_error::unreadable, schema::Family, snapshot::is_immutable};
 
 /// The size of a memtable. It is far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never
 /// flushes by itself.

@@ -41,7 +41,7 @@ use super::{
     is_intact, newest_stored, read_manifest,
     receive::{Incoming, ReceiveError},
 };
-use crate::{damage::is_read_error, group_directory::GroupDirectory, state::DigestHistory};
+use crate::{group_directory::GroupDirectory, read_error::is_read_error, state::DigestHistory};
 
 /// The files of a group's repairs. Clones share everything. The async methods block on the disk.
 #[derive(Clone)]

@@ -34,8 +34,8 @@ use jangbu_program::{
 };
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
-    Identity, LogId, StoreError,
-    restore::{AuditNote, RestoreError, Restoring, UNFINISHED_FILE},
+    Identity, LogId, StoreError, UNFINISHED_RESTORE_FILE,
+    restore::{AuditNote, RestoreError, Restoring},
     vfs::{StdVfs, create_dir_durable, replace_file},
 };
 use serde::Serialize;
@@ -340,14 +340,14 @@ fn check_node_id(node_id: u64, used: u64) -> Result<(), Failure> {
 
 /// Fails unless the directory doesn't exist, is empty, or holds an unfinished restore.
 fn check_target(directory: &Path) -> Result<(), Failure> {
-    if !directory.exists() || directory.join(UNFINISHED_FILE).exists() {
+    if !directory.exists() || directory.join(UNFINISHED_RESTORE_FILE).exists() {
         return Ok(());
     }
     let listing = || directory.display().to_string();
     for entry in fs::read_dir(directory).during(listing)? {
         // A new file system has `lost+found`, and a crash can leave the mark under its temporary name.
         let path = entry.during(listing)?.path();
-        if !path.ends_with("lost+found") && path.file_stem() != Some(UNFINISHED_FILE.as_ref()) {
+        if !path.ends_with("lost+found") && path.file_stem() != Some(UNFINISHED_RESTORE_FILE.as_ref()) {
             return Err(Failure::new(
                 Kind::Conflict,
                 format!("{} already exists and isn't empty", directory.display()),
@@ -369,7 +369,7 @@ fn claim_directory(directory: &Path, repository: &Repository, full: &FullBackup)
     sync_directory(parent)?;
     check_target(directory)?;
 
-    let mark = directory.join(UNFINISHED_FILE);
+    let mark = directory.join(UNFINISHED_RESTORE_FILE);
     let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
     if !mark.exists() {
         return replace_file(&StdVfs, &mark, format!("{source}\n").as_bytes()).during(|| mark.display().to_string());
@@ -385,7 +385,7 @@ fn claim_directory(directory: &Path, repository: &Repository, full: &FullBackup)
 
 /// Lets a node start with the restored directory. Durable when it returns.
 fn mark_finished(directory: &Path) -> Result<(), Failure> {
-    let mark = directory.join(UNFINISHED_FILE);
+    let mark = directory.join(UNFINISHED_RESTORE_FILE);
     fs::remove_file(&mark).during(|| mark.display().to_string())?;
     sync_directory(directory)
 }
