@@ -28,6 +28,7 @@ mod machines;
 mod member_changes;
 mod messages;
 mod network;
+mod node_damage;
 mod places;
 mod read_replicas;
 mod recovery;

@@ -20,7 +20,7 @@
 //!
 //! Not here: the checks of a recovered log and of the anchor (`recovery.rs`), and wrong digests (`divergence.rs`).
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::collections::BTreeSet;
 
 use jangbu_proto::cluster::v1::StatusReply;
 use jangbu_raft_store::schema::Family;
@@ -28,10 +28,11 @@ use jangbu_raft_store::schema::Family;
 use super::{
     Cluster, NodeState,
     hosts::{Node, durable_log},
+    node_damage::DamagedFile,
     revert::Revert,
 };
 use crate::{
-    disk::{DiskFaults, ReadFault, SavedFile},
+    disk::{DiskFaults, ReadFault},
     marks,
     plan::{Condition, Damage, DamageKind, DataFile, Survival, file::name_of},
 };
@@ -44,40 +45,6 @@ const SETTLE_EVERY_MS: u64 = 50;
 
 /// The share of the refusals after which the damage is undone, if that is possible.
 const UNDONE_PERCENT: u64 = 85;
-
-/// The lasting damage that a node has suffered.
-#[derive(Default)]
-pub(super) struct NodeDamage {
-    /// The damage that waits for the node to stop, with the index of each fault in `RunData::faults`.
-    planned: Vec<(usize, Damage)>,
-    /// The damaged files that the node hasn't replaced or removed yet.
-    files: Vec<DamagedFile>,
-    /// The number of the state that has a corrupt value, while that state is in use.
-    state_number: Option<u64>,
-    /// Whether the node has replaced its state with a snapshot, and has yet to apply the log that follows it.
-    pub(super) is_replaying: bool,
-    /// How often a table was damaged. Each time justifies one repair.
-    pub(super) tables_count: u32,
-    /// Whether the log was ever damaged, so that the invariants can't always read it.
-    pub(super) has_struck_log: bool,
-    /// Whether a snapshot was ever lost, so that the node may be unable to recover from other damage.
-    pub(super) has_lost_snapshot: bool,
-}
-
-struct DamagedFile {
-    damage: Damage,
-    path: PathBuf,
-    /// The file's inode number, or `None` if the file was deleted.
-    inode: Option<usize>,
-    /// The intact file, if the node was down when the file was damaged.
-    intact: Option<SavedFile>,
-    /// The index of the file's last entry, if the file is an older segment that the node's snapshot covered.
-    covered_index: Option<u64>,
-    /// The index of an applied entry that is damaged, which the node must purge or copy back.
-    applied_index: Option<u64>,
-    /// The position in the log at which the damaged records end.
-    end_position: u64,
-}
 
 impl Node {
     /// Returns whether the node has lasting damage that it must heal, or that may keep it from starting.

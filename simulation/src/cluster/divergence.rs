@@ -19,7 +19,7 @@ use jangbu_raft_store::{
     vfs::read_file,
 };
 
-use super::{Cluster, hosts::Node, revert::Revert};
+use super::{Cluster, hosts::Node, node_damage::Divergence, revert::Revert};
 use crate::{
     marks,
     plan::{Survival, Target},
@@ -40,12 +40,6 @@ const DOWN_MS: u64 = 50;
 /// A voter whose state is unloadable or unconfirmed reports no digest, so it can't help to outvote the wrong replica
 /// that blocks its repair. An operator resolves that after this time.
 const DEADLOCK_MS: u64 = 15_000;
-
-/// A wrong digest that a node has.
-pub(super) struct Divergence {
-    /// The time at which all other faults ended.
-    healed_at_ms: Option<u64>,
-}
 
 impl Cluster<'_> {
     /// Kills a node, and falsifies the digest of its flushed state.

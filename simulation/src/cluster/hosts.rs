@@ -27,10 +27,8 @@ use jangbu_raft_store::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Cluster, NodeState,
-    damage::NodeDamage,
-    divergence::Divergence,
-    has_node,
+    Cluster, NodeState, has_node,
+    node_damage::{Divergence, NodeDamage},
     recovery::{AnchorCheck, Recovery},
     torn_log::TornLog,
 };
