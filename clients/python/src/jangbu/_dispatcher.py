@@ -36,9 +36,8 @@ from typing import Any
 from ._calls import SEND_ALONE, BatchKind, CallClass
 from ._cluster import Absent, Cluster
 from ._errors import Error, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
-from ._lane import Lane, take_all
 from ._refused import AlreadyBooked, Refused
-from ._request import Request, Ticket
+from ._request import Lane, Request, Ticket, take_all
 from ._schema import AT_LIMIT, Reason
 
 #: The `retry_after` of the client's own `Overloaded`, in seconds: the time of several requests.

@@ -1,27 +1,31 @@
-"""The state of a call in progress (`Ticket`), and of the request that carries one or more calls (`Request`).
+"""A call in progress (`Ticket`), the queue in which it waits (`Lane`), and the request that carries it (`Request`).
 
 A request is sealed when it has a connection: its content is fixed then, so that each retry sends the same bytes. A call
 that has ended before that is left out. Only a mixed request that was divided is sealed a second time,
 without its urgent calls. All times are seconds of `time.monotonic`.
 
-Not here: the queues (`_dispatcher.py`), and the attempts (`_cluster.py`).
+Not here: which lane gets a free slot (`_dispatcher.py`), and the attempts (`_cluster.py`).
 """
 
 from __future__ import annotations
 
 import threading
 import time
-from collections import Counter
+from collections import Counter, OrderedDict
+from collections.abc import Sequence
 from contextvars import Context, copy_context
 from typing import Any, Protocol
 
-from ._calls import Call
+from ._calls import BatchKind, Call, CallClass
 from ._errors import Error
-from ._lane import Lane
 from ._node import Node
 
 #: A request is never late before this many seconds, which is longer than a write takes across a continent.
 _LATE_AFTER_MIN = 0.5
+
+#: The number of batches of a backlog, of which the last takes the oldest calls. Otherwise, workers that call again
+#: after each result would overtake the other workers indefinitely.
+_OLDEST_FIRST_INTERVAL = 8
 
 
 class DispatcherState(Protocol):
@@ -67,6 +71,77 @@ class Ticket:
         if isinstance(self.outcome, BaseException):
             raise self.outcome
         return self.outcome
+
+
+class Lane:
+    """The waiting calls of one class and kind. The dispatcher's lock guards it."""
+
+    def __init__(self, call_class: CallClass, batch_kind: BatchKind | None, requests_max: int):
+        self.call_class = call_class
+        self.is_urgent = call_class is CallClass.URGENT_WRITES
+        #: The kind is `None` if each call is sent alone.
+        self.batch_kind = batch_kind
+        #: The position of the lane's calls in a mixed request, or `None` if they never join one.
+        self.rank = batch_kind.rank if batch_kind else None
+        #: The most requests that the lane may have in flight.
+        self.requests_max = requests_max
+        #: The calls, oldest first. This is an ordered set, so that a call can leave from the middle.
+        self.waiting: OrderedDict[Ticket, None] = OrderedDict()
+        #: The number of consecutive batches that left calls in the lane.
+        self._backlog_batches_count = 0
+
+    def push(self, ticket: Ticket) -> None:
+        ticket.lane = self
+        self.waiting[ticket] = None
+
+    def push_front(self, ticket: Ticket) -> None:
+        self.push(ticket)
+        self.waiting.move_to_end(ticket, last=False)
+
+    def events_max(self) -> int:
+        """Returns the most events that a batch may have."""
+        assert self.batch_kind, "only a lane with batches has this limit"
+        return self.batch_kind.events_max
+
+    def oldest(self) -> Ticket:
+        return next(iter(self.waiting))
+
+    def take(self) -> list[Ticket]:
+        """Removes and returns the calls of the lane's next request, in their order of arrival."""
+        if self.batch_kind is None:
+            oldest, _ = self.waiting.popitem(last=False)
+            return [oldest]
+
+        takes_newest = not self.is_urgent and (self._backlog_batches_count + 1) % _OLDEST_FIRST_INTERVAL != 0
+        tickets: list[Ticket] = []
+        events_count = 0
+        for ticket in reversed(self.waiting) if takes_newest else self.waiting:
+            events_count += len(ticket.call.events)
+            if tickets and events_count > self.batch_kind.events_max:
+                break
+            tickets.append(ticket)
+        if takes_newest:
+            tickets.reverse()
+
+        for ticket in tickets:
+            del self.waiting[ticket]
+        self._backlog_batches_count = self._backlog_batches_count + 1 if self.waiting else 0
+        return tickets
+
+
+def take_all(lanes: Sequence[Lane], events_max: int) -> list[Ticket]:
+    """Removes and returns all waiting calls of the lanes, or no call if they have more than `events_max` events."""
+    tickets = []
+    events_count = 0
+    for lane in lanes:
+        for ticket in lane.waiting:
+            events_count += len(ticket.call.events)
+            if events_count > events_max:
+                return []
+            tickets.append(ticket)
+    for lane in lanes:
+        lane.waiting.clear()
+    return tickets
 
 
 class Request:
