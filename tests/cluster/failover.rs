@@ -1,11 +1,12 @@
 //! Failover: crashed and paused leaders and followers, and the loss of a quorum.
 //!
-//! Not here: the leader that is killed under load, which the default suite tests (`tests/leader_crash.rs`).
+//! Not here: the leader that is killed under load, which the default suite tests (`tests/leader_crash.rs`), and
+//! reads without a quorum (`node/tests/in_process/reads.rs`).
 
 use std::time::{Duration, Instant};
 
 use jangbu_proto::cluster::v1::MoveLeaderRequest;
-use jangbu_tests::{ACCOUNTS, Cluster, Consistency, Settings, Signal, Workload, check_history, payment, until};
+use jangbu_tests::{Cluster, Consistency, Settings, Signal, Workload, check_history, payment, until};
 use tokio::time::sleep;
 use tonic::Code;
 
@@ -30,7 +31,7 @@ async fn a_killed_follower_causes_no_errors_and_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_only_stale_reads_succeed_until_it_returns() {
+async fn without_a_quorum_a_write_fails_and_the_log_says_why() {
     let mut cluster = Cluster::start().await;
     let workload = Workload::start(&cluster).await;
     workload.until_progress(100, "before anything happens").await;
@@ -55,21 +56,6 @@ async fn without_a_quorum_only_stale_reads_succeed_until_it_returns() {
         until(format!("the log says: {line}"), async || cluster.node(survivor).output().contains(line).then_some(()))
             .await;
     }
-
-    // Reads: the strict one is honest, the others go on and say how stale they are.
-    let client = cluster.client(survivor);
-    let strict = client.accounts(&ACCOUNTS, Consistency::Linearizable).await.unwrap_err();
-    assert!(matches!(strict.code(), Code::Unavailable | Code::DeadlineExceeded), "{strict}");
-    let (bounded_at, bounded) =
-        client.accounts(&ACCOUNTS, Consistency::BoundedStaleness(Duration::from_secs(3_600))).await.unwrap();
-    let (local_at, local) = client.accounts(&ACCOUNTS, Consistency::Local).await.unwrap();
-    assert_eq!((bounded.len(), local.len()), (ACCOUNTS.len(), ACCOUNTS.len()));
-    assert!(bounded_at.staleness_ns > 0 && local_at.staleness_ns > bounded_at.staleness_ns, "staleness grows");
-    let too_fresh = until("a bound of a millisecond can't be kept any more", async || {
-        client.accounts(&ACCOUNTS, Consistency::BoundedStaleness(Duration::from_millis(1))).await.err()
-    })
-    .await;
-    assert_eq!(too_fresh.code(), Code::Unavailable, "{too_fresh}");
 
     // One of the two is enough to heal, and the other catches up.
     cluster.node_mut(dead[0]).start();

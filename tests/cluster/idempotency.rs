@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jangbu_ledger::{Amount, CreateTransferStatus as Status, Transfer};
+use jangbu_ledger::{CreateTransferStatus as Status, Transfer};
 use jangbu_tests::{Cluster, History, Signal, check_history, open_accounts, payment, until};
 use tonic::Code;
 use tonic_types::StatusExt as _;
@@ -56,29 +56,6 @@ async fn an_unknown_outcome_names_its_ids_and_is_resolved_by_a_retry() {
     let named = info.metadata.values().any(|ids| ids.contains(&transfer.id.to_string()));
     assert!(named, "the ids whose outcome is unknown are named: {:?}", info.metadata);
 
-    check_history(&mut cluster, &history).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_same_id_with_another_body_is_refused_at_every_node() {
-    let mut cluster = Cluster::start().await;
-    open_accounts(&cluster, 1).await;
-    let history = History::default();
-    let transfer = payment(7);
-    history.asked(&transfer);
-    let created =
-        cluster.client(1).create_transfers(std::slice::from_ref(&transfer), DEADLINE).await.unwrap().results[0];
-    history.answered(transfer.id, Status::Created, created.timestamp);
-
-    let other = Transfer { amount: Amount(8), ..transfer.clone() };
-    for id in cluster.ids() {
-        let result =
-            cluster.client(id).create_transfers(std::slice::from_ref(&other), DEADLINE).await.unwrap().results[0];
-        assert_eq!(result.status, Status::ExistsWithDifferentAmount.code());
-        let result =
-            cluster.client(id).create_transfers(std::slice::from_ref(&transfer), DEADLINE).await.unwrap().results[0];
-        assert_eq!((result.status, result.timestamp), (Status::Exists.code(), created.timestamp));
-    }
     check_history(&mut cluster, &history).await;
 }
 

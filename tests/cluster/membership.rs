@@ -5,6 +5,7 @@ use std::time::Duration;
 use jangbu_proto::cluster::v1::{AddMemberRequest, RemoveMemberRequest};
 use jangbu_tests::{Cluster, Payments, Settings, Sizes, Workload, check_history, damage, payment, until, until_ok};
 use tonic::Code;
+use tonic_types::StatusExt as _;
 
 use crate::durability::heavy;
 
@@ -158,6 +159,7 @@ async fn a_node_of_another_cluster_is_refused() {
         .await
         .unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+    assert_eq!(refused.get_details_error_info().expect("the error has a reason").reason, "NODE_IN_USE");
 
     // … nor slip in at the address of a member, under the id of that member.
     cluster.node_mut(1).kill();

@@ -30,6 +30,11 @@ async fn pending_transfers_expire_on_every_replica_across_a_leader_change() {
             accounts[0].debits_pending.is_zero().then_some(())
         })
         .await;
+        until(format!("node {id} counts the expiry"), async || {
+            let status = cluster.status(id).await;
+            (status.pendings_open_count == 0 && status.events_count == 2).then_some(())
+        })
+        .await;
     }
 
     // An expired transfer can't be posted any more, and its expiry is an event with its own time.

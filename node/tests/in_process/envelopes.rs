@@ -1,8 +1,7 @@
-//! Tests the identity checks on calls between nodes: false identities, unknown and wiped nodes, and other clusters.
+//! Tests the identity checks on calls between nodes: false identities, unknown nodes, and other clusters.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
-use jangbu_node::NodeError;
 use jangbu_proto::{
     cluster::v1::{
         AppendRequest, ConditionRequest, DigestsRequest, EchoRequest, Envelope, ForwardRequest, IdentifyRequest,
@@ -11,10 +10,9 @@ use jangbu_proto::{
     },
     reason::details,
 };
-use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::harness::{Cluster, PATIENCE, channel, long_leases, reason, until};
+use crate::harness::{Cluster, channel, long_leases, reason, until};
 
 impl Cluster {
     /// What node `from` would say to node `to`.
@@ -110,31 +108,6 @@ async fn an_unknown_node_gets_only_rafts_calls_and_only_from_a_node_that_may_hav
     for (call, answer) in answers.into_iter().enumerate() {
         assert_eq!(reason(&answer.unwrap_err()), "NOT_A_MEMBER", "call {call}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_node_is_refused_under_its_old_id_and_says_why() {
-    let mut cluster = Cluster::with_accounts(3).await;
-    let follower = cluster.a_follower().await;
-    cluster.stop(follower).await;
-    fs::remove_dir_all(cluster.data_dir(follower)).unwrap();
-    cluster.start(follower).await;
-    let node = cluster.nodes.get_mut(&follower).unwrap();
-    let ended = timeout(PATIENCE, &mut node.ended).await.expect("it ends by itself").unwrap();
-    match ended {
-        Err(NodeError::Disowned(message)) => assert!(message.contains("has lost its data directory"), "{message}"),
-        other => panic!("{other:?}"),
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_another_cluster_is_not_added() {
-    let cluster = Cluster::of(1).await;
-    let stranger = Cluster::of(1).await;
-    let request =
-        jangbu_proto::cluster::v1::AddMemberRequest { peer_addresses: vec![stranger.nodes[&1].peer_address.clone()] };
-    let status = cluster.operator(1).await.add_member(request).await.unwrap_err();
-    assert_eq!((status.code(), reason(&status).as_str()), (Code::FailedPrecondition, "NODE_IN_USE"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,10 +33,15 @@ async fn a_payment_through_each_node_is_seen_on_all() {
 async fn a_retried_payment_is_made_once_and_reports_exists() {
     let cluster = Cluster::with_accounts(3).await;
     let first = pay_once(&mut cluster.ledger(1).await, 7, 10).await.unwrap();
-    let again = pay_once(&mut cluster.ledger(2).await, 7, 10).await.unwrap();
-    assert_eq!((first.results[0].status, again.results[0].status), (CREATED, EXISTS));
-    assert_eq!(first.results[0].timestamp, again.results[0].timestamp);
+    assert_eq!(first.results[0].status, CREATED);
+    for node in 1..=3 {
+        let different = pay_once(&mut cluster.ledger(node).await, 7, 11).await.unwrap();
+        assert_eq!(different.results[0].status, CreateTransferStatus::ExistsWithDifferentAmount.code());
+        let again = pay_once(&mut cluster.ledger(node).await, 7, 10).await.unwrap();
+        assert_eq!((again.results[0].status, again.results[0].timestamp), (EXISTS, first.results[0].timestamp));
+    }
     assert_eq!(cluster.paid(3, None).await.unwrap(), 10);
+    cluster.until_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,19 +53,6 @@ async fn many_callers_share_entries() {
     assert_eq!(cluster.paid(1, None).await.unwrap(), 200);
     let entries = cluster.until_applied_everywhere().await - before;
     assert!(entries < 150, "200 concurrent payments took {entries} entries");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_pending_payment_expires_by_itself() {
-    let cluster = Cluster::with_accounts(3).await;
-    let mut pending = payment(1, 10);
-    pending.flags = 1 << 1;
-    pending.timeout = 1;
-    let reply = cluster.ledger(2).await.create_transfers(CreateTransfersRequest { transfers: vec![pending] }).await;
-    assert_eq!(reply.unwrap().into_inner().results[0].status, CREATED);
-    cluster.until(2, "a payment is pending", |status| status.pendings_open_count == 1).await;
-    cluster.until(3, "it has expired", |status| status.pendings_open_count == 0 && status.events_count == 2).await;
-    cluster.until_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -42,6 +42,11 @@ async fn without_a_quorum_only_stale_reads_are_available() {
     cluster.until(1, "its state is stale", |status| status.staleness_ns > 300_000_000).await;
     let refused = cluster.paid(1, bounded(100)).await.unwrap_err();
     assert_eq!((refused.code(), reason(&refused).as_str()), (Code::Unavailable, "STALE"));
+    for consistency in [local(), bounded(60_000)] {
+        let request = LookupAccountsRequest { ids: vec![number(1)], read: Some(ReadOptions { consistency }) };
+        let read_at = cluster.ledger(1).await.lookup_accounts(request).await.unwrap().into_inner().read_at.unwrap();
+        assert!(read_at.staleness_ns > 100_000_000, "a stale read reports its staleness: {read_at:?}");
+    }
 
     cluster.start(2).await;
     cluster.pay(1, 2, 10).await;
