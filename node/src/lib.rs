@@ -36,6 +36,7 @@ pub mod monitoring;
 pub mod node;
 pub mod oidc;
 pub mod operations;
+pub mod outcome_labels;
 pub mod outcomes;
 pub mod peers;
 pub mod ports;

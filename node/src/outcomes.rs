@@ -37,8 +37,14 @@ use tokio::{
 };
 
 use self::{certificates::ClientCertificates, lockouts::Lockouts, writes::WriteCounts};
-pub use self::{lockouts::Rejection, writes::WriteOutcome};
-use crate::{authorization::Authorization, environment::Clock, error::CallError, metrics::Metrics, process::Process};
+use crate::{
+    authorization::Authorization,
+    environment::Clock,
+    error::CallError,
+    metrics::Metrics,
+    outcome_labels::{Rejection, WriteOutcome},
+    process::Process,
+};
 
 /// How often the counts of writes are sampled, and the gauges are updated.
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);

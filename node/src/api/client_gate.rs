@@ -21,7 +21,8 @@ use crate::{
     error::CallError,
     identity::Identity,
     operations::{self, is_write},
-    outcomes::{Outcomes, Rejection, WriteOutcome},
+    outcome_labels::{Rejection, WriteOutcome},
+    outcomes::Outcomes,
 };
 
 const LEDGER_CALLS: &str = "/jangbu.v1.Ledger/";

@@ -27,7 +27,7 @@ use crate::{
     },
     metrics::{self, Metrics},
     operations,
-    outcomes::WriteOutcome,
+    outcome_labels::WriteOutcome,
 };
 
 const CREATE_TRANSFERS: &str = operations::CREATE_TRANSFERS.grpc_path;

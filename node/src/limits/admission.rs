@@ -29,7 +29,7 @@ use crate::{
         quotas::{QuotaCheck, Refused},
         read_index::{ReadAt, Reader, check_has_state},
     },
-    outcomes::WriteOutcome,
+    outcome_labels::WriteOutcome,
     process::Process,
 };
 

@@ -9,7 +9,7 @@ use prometheus_client::{
 };
 
 use super::{OutcomeLabels, ReasonLabels};
-use crate::outcomes::{Rejection, WriteOutcome};
+use crate::outcome_labels::{Rejection, WriteOutcome};
 
 #[derive(Default)]
 pub struct OutcomeMetrics {

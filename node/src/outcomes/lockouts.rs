@@ -6,10 +6,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use jangbu_proto::{cluster::v1, reason, token};
+use jangbu_proto::{cluster::v1, token};
 use tokio::time::Instant;
 
-use crate::error::CallError;
+use crate::outcome_labels::Rejection;
 
 /// The time that an identity's rejections must span before they are reported. A shorter fault needs no operator.
 const LASTING: Duration = Duration::from_secs(60);
@@ -24,56 +24,6 @@ const FORGET_AFTER: Duration = Duration::from_secs(360);
 
 /// The most identities that are tracked. One of them is enough to raise the alert.
 const IDENTITIES_MAX: usize = 1_000;
-
-/// Why a credential was rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rejection {
-    /// The caller presented no credential that names an identity.
-    Missing,
-    Expired,
-    UntrustedCertificate,
-    /// The API token is unknown or revoked, or the JWT can't be verified.
-    InvalidToken,
-    /// The identity doesn't have the role or the ledger that the call needs.
-    NotPermitted,
-    /// The client is configured with the id of another cluster.
-    WrongCluster,
-}
-
-impl Rejection {
-    pub const ALL: [Self; 6] = [
-        Self::Missing,
-        Self::Expired,
-        Self::UntrustedCertificate,
-        Self::InvalidToken,
-        Self::NotPermitted,
-        Self::WrongCluster,
-    ];
-
-    /// Returns the rejection that an error reports, or `None` if the error isn't about the caller.
-    pub fn of(error: &CallError) -> Option<Self> {
-        match error {
-            CallError::Unauthenticated { reason: reason::IDENTITY_EXPIRED, .. } => Some(Self::Expired),
-            CallError::Unauthenticated { .. } => Some(Self::InvalidToken),
-            CallError::Denied { reason: reason::WRONG_CLUSTER, .. } => Some(Self::UntrustedCertificate),
-            CallError::Denied { .. } => Some(Self::NotPermitted),
-            CallError::WrongCluster { .. } => Some(Self::WrongCluster),
-            _ => None,
-        }
-    }
-
-    /// Returns the rejection's name in the metrics and in a status.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Missing => "missing",
-            Self::Expired => "expired",
-            Self::UntrustedCertificate => "untrusted_certificate",
-            Self::InvalidToken => "invalid_token",
-            Self::NotPermitted => "not_permitted",
-            Self::WrongCluster => "wrong_cluster",
-        }
-    }
-}
 
 /// The identities that have been rejected since their last accepted call, by name.
 #[derive(Default)]

@@ -2,92 +2,17 @@
 
 use std::{collections::VecDeque, sync::Mutex};
 
-use jangbu_proto::{cluster::v1, reason};
+use jangbu_proto::cluster::v1;
 use jangbu_raft_store::panics::poisoned;
 use prometheus_client::metrics::counter::Counter;
 
-use crate::{error::CallError, metrics::Metrics};
+use crate::{metrics::Metrics, outcome_labels::WriteOutcome};
 
 /// The number of windows in a status. They cover enough time to show a fault of a client that writes once a minute.
 const WINDOWS_COUNT: usize = 6;
 
 /// The length of a window, which is 40 s.
 const SAMPLES_PER_WINDOW: usize = 8;
-
-/// How a write request has ended. A refusal by the ledger's rules is [`WriteOutcome::Ok`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WriteOutcome {
-    Ok,
-    Overloaded,
-    Unavailable,
-    /// The deadline passed, or the caller cancelled the request.
-    TimedOut,
-    QuotaExceeded,
-    LowDiskSpace,
-    Denied,
-    Invalid,
-    WrongCluster,
-    Internal,
-}
-
-impl WriteOutcome {
-    /// All outcomes, in the order of their declaration.
-    pub const ALL: [Self; 10] = [
-        Self::Ok,
-        Self::Overloaded,
-        Self::Unavailable,
-        Self::TimedOut,
-        Self::QuotaExceeded,
-        Self::LowDiskSpace,
-        Self::Denied,
-        Self::Invalid,
-        Self::WrongCluster,
-        Self::Internal,
-    ];
-
-    /// Returns the outcome of a write that failed. Returns `None` if the write isn't counted, because its caller isn't
-    /// authenticated or an operator has suspended it.
-    pub fn of(error: &CallError) -> Option<Self> {
-        Some(match error {
-            CallError::Unauthenticated { .. } | CallError::Unavailable { reason: reason::SUSPENDED, .. } => {
-                return None;
-            }
-            CallError::Overloaded { .. } | CallError::TenantLookups { .. } => Self::Overloaded,
-            CallError::Unavailable { .. } => Self::Unavailable,
-            CallError::NotProposed | CallError::OutcomeUnknown { .. } => Self::TimedOut,
-            CallError::Precondition { reason, .. } => Self::of_limit(reason),
-            CallError::Denied { .. } | CallError::PeerRefused { .. } => Self::Denied,
-            CallError::Malformed(_) | CallError::HistoryChanged { .. } => Self::Invalid,
-            CallError::WrongCluster { .. } => Self::WrongCluster,
-            CallError::Internal { .. } => Self::Internal,
-        })
-    }
-
-    /// Returns the outcome of a write that a limit has refused for this reason.
-    pub fn of_limit(reason: &str) -> Self {
-        match reason {
-            reason::QUOTA_EXCEEDED => Self::QuotaExceeded,
-            reason::LOW_DISK_SPACE => Self::LowDiskSpace,
-            _ => Self::Unavailable,
-        }
-    }
-
-    /// Returns the outcome's name in the metrics and in a status.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Overloaded => "overloaded",
-            Self::Unavailable => "unavailable",
-            Self::TimedOut => "timed_out",
-            Self::QuotaExceeded => "quota_exceeded",
-            Self::LowDiskSpace => "low_disk_space",
-            Self::Denied => "denied",
-            Self::Invalid => "invalid",
-            Self::WrongCluster => "wrong_cluster",
-            Self::Internal => "internal",
-        }
-    }
-}
 
 /// One value for each of [`WriteOutcome::ALL`].
 type ByOutcome<T> = [T; WriteOutcome::ALL.len()];

@@ -29,7 +29,7 @@ use crate::{
     api::status::to_status,
     error::{CallError, shutting_down},
     operations,
-    outcomes::WriteOutcome,
+    outcome_labels::WriteOutcome,
     service::CallContext,
 };
 
