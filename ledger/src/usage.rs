@@ -3,7 +3,7 @@
 //!
 //! Invariants
 //! * No result and no state digest depends on these counts.
-//! * Only ledgers that have an account are listed, and all of them are, so a refused request adds no entry.
+//! * Only ledgers that have an account are listed, and all of them are, so a refused account or transfer adds no entry.
 //!
 //! Not here: the quotas (`raft-store/control`), and their enforcement (`node/src/group/quotas.rs`).
 

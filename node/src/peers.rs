@@ -15,7 +15,7 @@
 //!
 //! There are three connections per peer, so that a vote or a heartbeat never waits behind bulk data. `append` carries
 //! entries and forwarded requests, which flow in opposite directions. `control` carries small messages, and `snapshot`
-//! carries snapshots.
+//! carries snapshots and bandwidth probes (`group/probe.rs`).
 //!
 //! Invariants
 //! * With TLS, the node at the other end has proved that it is the intended node.

@@ -7,7 +7,7 @@
 //! Invariants
 //! * A batch is atomic, both when it is written and when it becomes durable. After a crash, the state reflects a prefix
 //!   of the batches.
-//! * Data is guaranteed to be durable only after a successful [`Engine::flush`].
+//! * Every batch that was written before a successful [`Engine::flush`] is durable. Later batches may be lost.
 //! * Rows can also be bulk-loaded, independently of the batches: [`Engine::stage`] collects them, and
 //!   [`Engine::ingest`] atomically makes them visible and durable. No durable data may refer to them before that, so a
 //!   crash leaves at worst unreferenced rows.

@@ -1,5 +1,6 @@
 //! The layout of a Raft group's directory, including the pointer to the current state and the *fence* file, which
-//! prevents a diverged replica from starting.
+//! prevents a replica from starting if its state has diverged, it has lost acknowledged entries, or the leader's log
+//! contradicts its committed entries.
 //!
 //! ```text
 //! group-0/CURRENT          names the state in use, with a checksum: "state-3 8bca2f31"
@@ -12,7 +13,7 @@
 //! group-0/repairs          when each repair began
 //! group-0/unconfirmed      names a state that was copied from a peer, until the other voters have confirmed it
 //! group-0/digests          this replica's recent digests
-//! group-0/FENCED           this replica's state differed from the others', so it must not start with this state
+//! group-0/FENCED           the reason why this replica must not start with this state
 //! ```
 //!
 //! Invariants

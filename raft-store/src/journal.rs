@@ -9,8 +9,8 @@
 //! ```
 //!
 //! `first_timestamp` is the timestamp of the page's first event. `transfer_floor` is the highest timestamp of any
-//! transfer before that event. Both increase from page to page, so a binary search can find either an event's timestamp
-//! or the older timestamp of an imported transfer.
+//! transfer before that event. Neither decreases from page to page, so a binary search can find either an event's
+//! timestamp or the older timestamp of an imported transfer.
 //!
 //! Invariants
 //! * A page holds [`EVENTS_PER_PAGE`] events and is immutable. The newest events, which don't fill a page yet, are

@@ -16,7 +16,7 @@
 //! * After an interruption, [`Survivor::open`] sees the old cluster's history again, without the entries that `finish`
 //!   has appended. So the recovery can simply be repeated.
 //! * Damaged log segments are skipped if the snapshot covers them. The node removes them once its state has loaded.
-//! * A directory is refused if it is in use, was fenced because its state diverged, or awaits a repair.
+//! * A directory is refused if it is in use, was fenced (`group_directory.rs`), or awaits a repair.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost
 //! (`ops/cli/src/recovery/recover.rs`).

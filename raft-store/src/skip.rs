@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! flushed state ─► replay the log in memory ─► an assertion fails ─► confirmation code
-//! all members' codes match ─► each log's entry is replaced: same log id and requests, but marked as skipped
+//! each member's code is as expected ─► each log's entry is replaced: same log id and requests, but marked as skipped
 //! ```
 //!
 //! Invariants

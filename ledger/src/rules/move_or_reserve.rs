@@ -4,7 +4,8 @@
 //!
 //! Invariants
 //! * Overflow of a balance is checked before the accounts' limits.
-//! * Only posted funds can be spent. For example, a limit on debits counts the posted credits, but not pending credits.
+//! * Incoming money that is only pending can't be spent. For example, a limit on debits counts the posted credits, but
+//!   not pending credits.
 //! * The overdraft limit is read only if the transfer would be refused without it. A balancing transfer, which moves at
 //!   most the available balance, never uses the overdraft.
 //!

@@ -1,7 +1,8 @@
 //! Executes one step of a transaction: a payment, hold, capture, void or refund.
 //!
-//! A step either books its transfers (*legs*) or stores a refusal, under the step's idempotency key. To try again after
-//! a refusal, a client sends a higher *attempt* number. `transaction.rs` defines the other terms.
+//! A step normally either books its transfers (*legs*) or stores a refusal, under the step's idempotency key. A void
+//! that finds no open hold can succeed without legs. To try again after a refusal, a client sends a higher *attempt*
+//! number. `transaction.rs` defines the other terms.
 //!
 //! ```text
 //! is a result stored for the key? ─► are the accounts unchanged (conditions.rs)? ─► is the effective time allowed?

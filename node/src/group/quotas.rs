@@ -2,8 +2,8 @@
 //!
 //! An *event* is one account or transfer in a request. A retried event creates nothing, and must get its usual reply
 //! even at a limit. So if a request may exceed a limit, its ids are looked up first. The keys of transaction steps are
-//! treated likewise (`quotas/steps.rs`). The limit on the number of an OIDC provider's users also works like a quota
-//! (`quotas/authors.rs`).
+//! treated likewise (`quotas/steps.rs`). The limit on how many of an OIDC provider's users may write also works like a
+//! quota (`quotas/authors.rs`).
 //!
 //! ```text
 //! request ─► fits as a whole? ─ yes ─────────────────────────────────────────────────► proposed

@@ -1,8 +1,9 @@
 //! Rate-limits requests to verify the replica's state.
 //!
-//! No log entry is applied while a verification recomputes the state's checksum. So verifications are rate-limited by
-//! their size, and only a few may be open simultaneously. All tenants (callers with only some ledgers) share one
-//! budget, and callers with all ledgers share another, so that tenants can't prevent an operator from verifying.
+//! No log entry is applied while a verification reads the accounts and the unflushed change events. So verifications
+//! are rate-limited by their size, and only a few may be open simultaneously. All tenants (callers with only some
+//! ledgers) share one budget, and callers with all ledgers share another, so that tenants can't prevent an operator
+//! from verifying.
 //!
 //! Not here: running a verification (`group/verification.rs`).
 

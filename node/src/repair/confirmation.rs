@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //! * Only digests that a replica reports about its own state count. The digest in the snapshot confirms nothing.
-//! * If the majority relies on digests from before the snapshot's index, the copy is unconfirmed. The repaired node
-//!   then reports no digests until all other voters agree with its state.
+//! * If the majority relies on the damaged node's own digests from before the snapshot's index, the copy is
+//!   unconfirmed. The repaired node then reports no digests until all other voters agree with its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

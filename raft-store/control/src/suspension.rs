@@ -1,5 +1,5 @@
-//! The operator's kill switch, which suspends either all ledger writes in the cluster, or all calls by specific
-//! identities.
+//! The operator's kill switch, which suspends the cluster's ledger writes (except those of allowed writers), or all
+//! calls by specific identities.
 //!
 //! Invariants
 //! * A suspended identity can't write, even if it is also listed as an allowed writer.

@@ -7,8 +7,8 @@
 //! Invariants
 //! * Work is queued when `run` is called, and runs even if its future is dropped.
 //! * A lane runs one job at a time, in FIFO order. The exception is [`Lane::Read`], which is an unordered thread pool.
-//! * A panic in a lane terminates the process, because partly completed disk work can't be trusted. [`Lane::Read`] only
-//!   runs clients' read-only queries, so its panics propagate to the waiting task instead.
+//! * A panic in a lane terminates the process, because partly completed disk work can't be trusted. The exception is
+//!   [`Lane::Read`], which mainly runs clients' queries: its panics propagate to the waiting task.
 
 use std::{
     collections::VecDeque,

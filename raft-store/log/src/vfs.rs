@@ -4,7 +4,7 @@
 //! loses unsynced data and injects errors. So the storage code runs unchanged in production and in simulations.
 //!
 //! Invariants
-//! * Data survives a crash once `sync_data` has returned. Unsynced data may be kept, torn or lost.
+//! * Data that was written before a successful `sync_data` survives a crash. Unsynced data may be kept, torn or lost.
 //! * Creating, renaming or removing a file is durable only after its directory is synced with `sync_dir`.
 //! * Destructors never sync. A simulated crash runs destructors, and must not make anything durable.
 //!

@@ -4,10 +4,10 @@
 //! level 0   ■ ■ ■ ■   ->   level 1   ■■■■ …   four of those   ->   level 2 …
 //! ```
 //!
-//! Each level has at most one merge in progress. After a flush of n key-value pairs, every merge advances by 1.25 n
-//! pairs (`step_pairs`), so it finishes before its level has four more runs. A level therefore has at most seven runs,
-//! and the work after a flush is bounded, however long the history is. Larger steps would only delay the entries that
-//! wait for the next flush.
+//! Each level has at most one merge in progress. After a flush of n key-value pairs, every merge advances by at least
+//! 1.25 n pairs (`step_pairs`), so it finishes before its level has four more runs. A level therefore has at most seven
+//! runs, and the work after a flush is bounded, however long the history is. Larger steps would only delay the entries
+//! that wait for the next flush.
 //!
 //! A restart discards the progress of each merge, and a large merge may span months of traffic. To catch up, a merge
 //! doubles its step for each run that its level has beyond seven.

@@ -1,5 +1,5 @@
-//! Encodes HTTP errors as problem details (RFC 9457), with two extra fields: `reason` identifies the error, and `done`
-//! says whether the request took effect.
+//! Encodes HTTP errors as problem details (RFC 9457), with extra fields. In every error, `reason` identifies the cause,
+//! and `done` says whether the request may have taken effect.
 //!
 //! Invariants
 //! * `done` is `perhaps` for an unknown outcome and for an internal error. These responses never have `Retry-After`.

@@ -1,9 +1,9 @@
 //! Limits how many subjects (users) of each OIDC provider may become *authors*: callers whose names are recorded with
 //! their writes. The limit exists because every replica keeps all these names in memory.
 //!
-//! Once a provider has `authors_max` authors, a new subject may only retry existing requests, and capture or void
-//! holds. A capture or void is never refused, and is always recorded under its caller's own name. So each hold can add
-//! one author beyond the limit.
+//! Once a provider has `authors_max` authors, a new subject may only retry existing requests, and end holds by a post,
+//! capture or void. This limit doesn't refuse the end of a hold by itself (`steps.rs` has the exceptions), and the end
+//! is always recorded under its caller's own name. So each hold can add one author beyond the limit.
 //!
 //! API tokens and certificates aren't counted, because the number of tokens is limited and operators issue the
 //! certificates.

@@ -10,8 +10,8 @@
 //! * While disk space is low, a new step is admitted only if it voids a hold, or captures a hold without additional
 //!   sources. It must be the first attempt, because each further attempt could store another refusal. A capture's
 //!   splits must fit into the space that its request has reserved for them.
-//! * After a refused step, no new step of the same transaction is admitted, because it could fail and use up its
-//!   attempt.
+//! * After a refused step, the request's later new steps of the same transaction are refused too, because they could
+//!   fail and use up their attempts. The limit on OIDC users has this effect only if it refuses a payment or hold.
 //! * A group of linked steps is admitted or refused as a whole, and a refused group uses no quota. Removing only one
 //!   member would link its predecessor to an unrelated step. While disk space is low, no new group is admitted.
 //! * The limit on OIDC users (`authors.rs`) refuses a capture or void only together with its group, or after refusing

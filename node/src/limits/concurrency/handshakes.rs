@@ -5,8 +5,9 @@
 //! one slow node to the next. A single burst of handshakes can start the loop before any call indicates overload.
 //!
 //! The accept queue therefore works in rounds of 20 ms, and a *window* limits how many handshakes may begin in a round.
-//! A timer ends each round. If the timer fires late, tasks are waiting for a thread or a CPU, and threads are
-//! considered *short* for a while. Otherwise they are *free*.
+//! Addresses that connect often and those that connect rarely each get a full window, and the table uses the higher of
+//! their two counts. A timer ends each round. If the timer fires late, tasks are waiting for a thread or a CPU, and
+//! threads are considered *short* for a while. Otherwise they are *free*.
 //!
 //! | threads are | the next round's window                   |
 //! |-------------|-------------------------------------------|

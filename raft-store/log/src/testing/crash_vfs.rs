@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //! * Synced data always survives a restart.
-//! * Each unsynced write may independently be kept, torn or lost. Unsynced changes of names survive in the order in
-//!   which they were made.
+//! * Each unsynced write may independently be kept, torn or lost. Of the unsynced changes of names, only a prefix
+//!   survives, which may be none or all of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
