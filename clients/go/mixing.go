@@ -1,7 +1,7 @@
 // A mixed request has the waiting steps of several lanes, and counts towards the limit of the least urgent lane.
 //
 // The lanes themselves stay separate, so captures keep their own slots and are never shed. A node gives a request the
-// priority of its least urgent step, so no mixed request starts under pressure. clients/README.md has the rules.
+// priority of its least urgent step, so no mixed request starts under pressure.
 
 package jangbu
 

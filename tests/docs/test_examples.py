@@ -39,3 +39,9 @@ class Examples(unittest.TestCase):
 
         payments = "\n".join(line for line in output.splitlines() if "top-up-1" in line)
         self.assertEqual(re.findall(r"\b(created|exists)\b", payments), ["created", "exists"], output)
+
+    def test_the_rust_readme_shows_the_example_that_is_compiled(self):
+        page = (ROOT / "clients/rust/README.md").read_text("utf-8")
+        source = (ROOT / "clients/rust/examples/pay.rs").read_text("utf-8")
+        without_header = re.sub(r"\A(//.*\n)+", "", source)
+        self.assertIn(f"```rust\n{without_header}```", page)

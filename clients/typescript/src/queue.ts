@@ -9,7 +9,7 @@
 // next free one afterwards. The rule for a backlog is in clients/README.md, under "Overload".
 //
 // A mixed request has the waiting steps of several lanes, and counts towards the limit of the least urgent lane. The
-// lanes themselves stay separate, so captures keep their own slots and are never shed. clients/README.md has the rules.
+// lanes themselves stay separate, so captures keep their own slots and are never shed.
 //
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.

@@ -7,7 +7,7 @@ each lane may use only a certain number of them. A long poll needs no slot. The 
 clients/README.md, under "Overload".
 
 A mixed request has the waiting steps of several lanes, and uses a slot of the least urgent one. The lanes themselves
-stay separate, so captures keep their own slots and are never shed. clients/README.md has the rules.
+stay separate, so captures keep their own slots and are never shed.
 
 A request blocks a thread: that of a blocking caller who found a free slot, or else a worker. There are about as many
 workers as requests in flight, and an idle one ends. A request that pauses before a retry has no thread and no

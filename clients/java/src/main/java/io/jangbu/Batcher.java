@@ -32,7 +32,7 @@ import java.util.function.Predicate;
  * priority. The rule for a backlog is in clients/README.md, under "Overload".
  *
  * <p>A mixed request has the waiting steps of several lanes, and counts towards the limit of the least urgent lane. The
- * lanes themselves stay separate, so captures keep their own limit and are never shed. clients/README.md has the rules.
+ * lanes themselves stay separate, so captures keep their own limit and are never shed.
  *
  * <p>Invariants
  * <ul>
