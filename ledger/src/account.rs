@@ -1,9 +1,9 @@
 //! The account record: its fields, flags, balances and 128-byte encoding.
 //!
 //! Invariants
-//! * `decode` and `encode` are inverses for all 128-byte strings. The overdraft limit and the text (reference and memo)
-//!   are stored separately.
-//! * `Balances` change only by amounts that were checked for overflow.
+//! * Any 128 bytes can be decoded, and encoding the result gives the same bytes. The overdraft limit, the reference and
+//!   the memo are stored outside the record.
+//! * Every change to `Balances` is checked for overflow first.
 //!
 //! Not here: when a balance changes (`rules.rs`).
 

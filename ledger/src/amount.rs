@@ -3,7 +3,7 @@
 //! An amount has no `+` or `-` operator, so the caller must handle overflow and underflow explicitly.
 //!
 //! Invariants
-//! * Amounts never wrap, and only [`Amount::fraction`] rounds.
+//! * Arithmetic never wraps around. [`Amount::fraction`] is the only operation that rounds.
 
 use core::{cmp::Ordering, fmt};
 

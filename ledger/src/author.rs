@@ -1,11 +1,12 @@
 //! Interns the names of *authors*: the authenticated callers that have created accounts and transfers.
 //!
-//! Each request in the log carries its author's name. An account or a change event stores only the name's number.
+//! Each request in the log carries its author's name. Each distinct name is assigned a number, and accounts and change
+//! events store that number instead of the name.
 //!
 //! Invariants
 //! * Numbers are consecutive and start at 1. A name's number never changes.
 //! * A name is added only when its author first creates an account or a transfer (`Books::end_request`).
-//! * No rule reads the author, so a retry gets the same result whichever credential sends it.
+//! * The accounting rules never read the author, so a retry gets the same result whichever credential sends it.
 //!
 //! Not here: authentication, and the limit on the number of names (`node`).
 

@@ -16,12 +16,13 @@
 //! ```
 //!
 //! Invariants
-//! * A result never depends on what happens to be in memory. `Books` treats a record that is neither buffered nor
-//!   loaded as nonexistent. So the store must load every record that was reported as unresolved, must not seal or
-//!   forget a buffer between that report and the request's execution, and must unload before the next request.
-//! * A failed chain of linked events is rolled back completely (`Savepoint`), except that one id may be *burnt*:
-//!   recorded as failed, so that it can't be used again.
-//! * `head`, `next_expiry` and `usage` are exact after each request.
+//! * A result never depends on what happens to be in memory. Because `Books` assumes that a record doesn't exist unless
+//!   it is buffered or loaded, this requires the store to follow three rules. It must load every record that `Books`
+//!   reports as unresolved. It must not seal or drop a buffer between that report and the execution of the request. It
+//!   must call `unload` before the next request.
+//! * A failed chain of linked events is rolled back completely (`Savepoint`). The only exception is that the id of the
+//!   transfer that failed may be *burnt*: recorded as failed, so that it can't be used again.
+//! * The values that `head`, `next_expiry` and `usage` return are up to date after every request.
 //!
 //! Not here: the rules that accept or refuse an event, including `create_accounts`, `create_transfers` and `expire`
 //! (`rules.rs`).

@@ -1,16 +1,17 @@
 //! An incremental checksum (*digest*) of the ledger's state, which is used to detect diverged replicas.
 //!
-//! The digest is two sums of hashes, modulo 2^128. The first covers the current value of every account: when an account
-//! changes, its old hash is subtracted and its new hash is added. The second covers the history: change events with
-//! their numbers, the ids of failed transfers that can't be reused, refusals of transaction steps, and the names of
-//! callers. Both sums can be recomputed from disk, in any order.
+//! The digest consists of two sums of hashes, modulo 2^128. The first covers the current value of every account: when
+//! an account changes, its old hash is subtracted and its new hash is added. The second covers the history: change
+//! events with their numbers, the ids of failed transfers that can't be reused, refused transaction steps, and caller
+//! names. Both sums can be recomputed from disk, in any order.
 //!
 //! Invariants
 //! * Replicas that have applied the same entries have the same digest.
 //! * The incremental digest equals the recomputed digest (`tests/invariants/`).
 //!
-//! Not here: protection against forgery. The hash is fast rather than cryptographic. It indexes no table, and all
-//! replicas hash the same bytes, so crafted input can cause neither a slowdown nor a false mismatch.
+//! Not here: protection against forgery. The hash is fast rather than cryptographic. Crafted input can't cause a
+//! slowdown, because the hash isn't used for hash tables. Nor can it cause a false mismatch, because all replicas hash
+//! the same bytes.
 
 use alloc::vec::Vec;
 

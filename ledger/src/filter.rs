@@ -1,11 +1,11 @@
-//! The filters of queries: their fields, their validation, and which records they match.
+//! Query filters: their fields, their validation, and which records they match.
 //!
-//! A field that is zero or empty does not filter.
+//! A filter field that is zero or empty matches every record.
 //!
 //! Invariants
-//! * An invalid filter is refused with the name of its field; it never returns an empty result instead.
+//! * An invalid filter produces an error that names the invalid field, rather than an empty result.
 //!
-//! Not here: how the matching records are found, ordered and limited (the store).
+//! Not here: how the matching records are found, ordered and limited (`raft-store`).
 
 use alloc::string::String;
 use core::{fmt, str::FromStr};

@@ -1,4 +1,4 @@
-//! Defines the flags of records and filters: sets of named bits.
+//! Defines the flag types that records and filters use. Each type is a set of named bits.
 
 macro_rules! flags {
     (

@@ -1,10 +1,10 @@
-//! The keyed hash (SipHash-1-3) for all hash tables and Bloom filters whose keys are chosen by clients.
+//! The keyed hash (SipHash-1-3) for all hash tables and Bloom filters that hold client-chosen values, such as ids.
 //!
 //! The secret key prevents hash flooding. With a public hash function, a client could compute ids that share a bucket,
 //! and so slow down lookups on every replica.
 //!
 //! Invariants
-//! * No result, change event or digest depends on the key, so replicas may have different keys.
+//! * Results, change events and the state digest don't depend on the secret key, so replicas may use different keys.
 //! * The key is never printed.
 //!
 //! Not here: generating the key, and storing it with the files that depend on it (`raft-store`).

@@ -1,11 +1,11 @@
-//! A hash table from 128-bit ids to the position of their record in a list.
+//! A hash table that maps a 128-bit id to the position of its record in a list.
 //!
 //! An entry takes eight bytes: the position, and 32 bits of the id's hash. The id itself is stored only in the record,
 //! which is read when those 32 bits match. Most lookups are duplicate checks for new ids, and these almost never read a
-//! record. Resizing the table reads no record either.
+//! record. Resizing the table doesn't read any records.
 //!
 //! Invariants
-//! * The table is never iterated, so no result depends on its order.
+//! * The table is never iterated, so its order can't affect a result.
 //!
 //! Not here: the keyed hash, which keeps clients from choosing buckets (`hash.rs`).
 

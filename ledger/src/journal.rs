@@ -6,7 +6,7 @@
 //!
 //! Invariants
 //! * Event numbers are consecutive and start at 0. Timestamps strictly increase with the event number.
-//! * A pending transfer has at most one event that resolves it: posted, voided or expired.
+//! * At most one event resolves a pending transfer, by posting, voiding or expiring it.
 //!
 //! Not here: where change events are stored (`recent.rs` in memory, `raft-store` on disk).
 

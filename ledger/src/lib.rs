@@ -13,21 +13,22 @@
 //! ```
 //!
 //! Invariants
-//! * Debits equal credits: in every ledger, pending and posted, after every event (`invariants.rs`).
-//! * No account exceeds its limit, pending amounts and its overdraft included (`invariants.rs`).
-//! * The debits of a frozen account, pending plus posted, never grow.
+//! * After every event, debits equal credits in every ledger, for both pending and posted amounts (`invariants.rs`).
+//! * No account exceeds its limit, taking into account pending amounts and any permitted overdraft (`invariants.rs`).
+//! * A frozen account's total debits (pending plus posted) never increase.
 //! * The refunds of a transfer never exceed its amount.
 //! * A transfer id takes effect at most once. Some refusals *burn* the id, so that it can't be used again. Once an id
 //!   has taken effect or is burnt, a retry with the same fields always gets the same result.
-//! * A refused event changes nothing, except that it may burn its id. A refused step of a transaction
-//!   (`transaction.rs`) stores only its refusal.
+//! * A refused event changes nothing, except that it may burn its id. When a step of a transaction (`transaction.rs`)
+//!   is refused, only the refusal is stored.
 //! * A step of a transaction is booked atomically, and at most once (`rules/step.rs`).
 //! * A pending transfer ends in exactly one way: it is posted, is voided or expires. Expiry depends only on the
 //!   timestamps in the log.
-//! * No input makes a sum overflow or makes this crate panic. Only the proportional shares of a transaction are
-//!   rounded, and the remainder stays with one of the transaction's accounts.
+//! * No input can cause an overflow or a panic.
+//! * Rounding occurs only when a transaction divides an amount proportionally. The remainder stays in one of the
+//!   transaction's accounts, so no money is lost.
 //! * The same requests with the same timestamps give the same results, balances, change events and digest. These don't
-//!   depend on the machine, on which records are in memory, or on the key of the hash tables (`hash.rs`).
+//!   depend on the machine, on which records are in memory, or on the secret key that the hash tables use (`hash.rs`).
 //!
 //! Not here: clocks, disks, networks, threads and randomness. `no_std` excludes most of them, and time is an argument.
 #![no_std]

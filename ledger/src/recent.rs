@@ -6,12 +6,13 @@
 //! (grows)              (read only)              (immutable runs)
 //! ```
 //!
-//! Each buffer holds its events in order, and a hash table from transfer ids to events. Each event also links to the
-//! previous event of each of its two accounts, so an account's history can be read backwards without a separate index.
+//! Each buffer consists of an ordered list of events and a hash table that maps transfer ids to events. Each event also
+//! links to the previous event of each of its two accounts, so an account's history can be read backwards without a
+//! separate index.
 //!
 //! Invariants
-//! * No hash table is ever iterated, because its order isn't deterministic.
-//! * Rolling back the last events (`truncate`) removes them completely, from the hash table and from the lists.
+//! * The hash tables are never iterated, because their order isn't deterministic.
+//! * Rolling back the last events (`truncate`) removes every trace of them from the buffer, including its hash table.
 //!
 //! Not here: whether an event is accepted (`rules.rs`), and the format on disk (`raft-store`).
 

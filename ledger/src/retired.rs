@@ -1,11 +1,11 @@
 //! Frees the memory of a discarded (*retired*) write buffer incrementally, to avoid a latency spike.
 //!
-//! A buffer owns many small heap allocations: a text for each transfer of a transaction, and a key for each step.
-//! Freeing them all together would stall every replica at the same log entry. Instead, each subsequent request frees a
-//! number of them that is proportional to the request's size.
+//! A buffer owns many small heap allocations: the metadata (`Text`) of each transfer in a transaction, and the
+//! idempotency key of each step. Freeing them all together would stall every replica at the same log entry. Instead,
+//! each subsequent request frees a few of them, in proportion to the size of the request.
 //!
 //! Invariants
-//! * A retired buffer is never read again, so no result depends on it.
+//! * A retired buffer is never read again, so it can't affect a result.
 //! * At most one buffer is retired at a time. Whatever remains of it is freed when the next buffer is sealed for a
 //!   flush.
 

@@ -4,25 +4,25 @@
 //! account or transfer in a request, and a *chain* is a series of linked events that succeed or fail together.
 //!
 //! ```text
-//! request           runs a request: each event, and each chain as one
+//! request           runs the events in order, and each chain atomically
 //!   imported          which timestamp an event gets
 //!   create_account
 //!   create_transfer   checks a transfer's id, and chooses its rule
 //!     move_or_reserve   an ordinary or a pending transfer
 //!     post_or_void      the post or void of a pending transfer
-//!     refund            the return of an earlier transfer
+//!     refund            a refund of an earlier transfer
 //!     control           a freeze, an overdraft limit, or the closing of a period
 //!     backdated         the effective time of a transfer that posts money
-//! step              a step of a transaction, which books its legs by the rules of transfers
-//!   group             linked steps, which are booked all or none
+//! step              a step of a transaction, which is booked as ordinary transfers
+//!   group             linked steps, which are booked atomically
 //! expire            pending transfers that timed out
 //! ```
 //!
 //! Invariants
 //! * If several statuses apply, the result is the first one in `status.rs`. The checks in these files run in that
 //!   order.
-//! * When an id already exists, the record's ledger is compared before its other fields. So an event for another ledger
-//!   reveals only that the id is in use.
+//! * If an event's id is already in use, the event is compared with the existing record, starting with the ledger
+//!   field. A caller from a different ledger therefore learns only that the id is taken.
 //!
 //! Not here: storing balances and ids, and rolling back a chain (`books.rs`).
 

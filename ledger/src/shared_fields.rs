@@ -1,19 +1,23 @@
-//! Converts between the seven API fields of a transfer and the three fields that store them in its 128-byte record.
+//! Maps seven of a transfer's API fields to and from the three fields that they share in its 128-byte record.
 //!
-//! A record field normally holds the API field of the same name. With certain flags, it holds another field instead:
+//! A record field normally holds the API field of the same name. If the transfer has one of the following flags, it
+//! holds a different API field instead:
 //!
-//! | place in the record | holds | in a transfer with the flag |
+//! | record field | API field that it holds | flag |
 //! |---|---|---|
 //! | `pending_id` | `original_id` | `refund` |
 //! | `user_data_128` | `limit` | `setting_limit` |
 //! | `user_data_64` | `closed_until` | `closing_period` |
 //! | `user_data_64` | `effective_at` | `backdated` |
 //!
-//! Protobuf, JSON and tables name all seven fields, and convert through [`SharedFields`].
+//! External formats (Protobuf, JSON and tables) expose all seven fields separately, and are converted through
+//! [`SharedFields`].
 //!
 //! Invariants
-//! * No value is silently dropped. If a field can't be stored with the transfer's flags, the error names that field.
-//! * Every record converts to its fields and back, even a refused transfer whose flags contradict each other.
+//! * No value is silently dropped. If a field is set but the transfer's flags leave no place to store it, the
+//!   conversion fails with an error that names the field.
+//! * Every record can be converted to API fields and back without loss, even if it is a refused transfer with
+//!   contradictory flags.
 //!
 //! Not here: which values are valid (`rules.rs`).
 

@@ -1,16 +1,17 @@
-//! The status codes of results, listed in order of precedence.
+//! The status codes that results can carry, listed in order of precedence.
 //!
-//! If several statuses apply, the first in the list is returned. The number is the wire value. Numbers below 1,000 and
-//! their names match TigerBeetle's, and the others are specific to Jangbu.
+//! If several statuses apply, the first in the list is returned. A status's number is its value on the wire. Statuses
+//! below 1,000 have the same numbers and names as in TigerBeetle, and the others are specific to Jangbu.
 //!
 //! Invariants
 //! * A number never changes its meaning and is never reused. Transfer status 18 is retired.
 //! * Only `created` and `exists` mean that the record exists as it was sent. Any status added later is a refusal.
-//! * A status that a rule returns depends only on the ledger's state and the request, never on the machine. No rule
-//!   returns `quota_exceeded` or `low_disk_space`. A node sets these two when it doesn't admit an account or transfer,
-//!   and they never appear in the log.
+//! * The status that the accounting rules return depends only on the ledger's state and the request, never on the
+//!   machine.
+//! * The rules never return `quota_exceeded` or `low_disk_space`. A node returns these two statuses when it rejects an
+//!   account or transfer before proposing it, so they never appear in the log.
 //!
-//! Not here: where each of them arises (`rules.rs`).
+//! Not here: the checks that produce each status (`rules.rs`).
 
 use core::fmt;
 

@@ -1,4 +1,5 @@
-//! A write buffer's index of transaction steps: maps a step's key to the position of its transfers, or to its refusal.
+//! The index of the transaction steps in a write buffer (memtable). It maps a step's idempotency key to the position of
+//! the step's transfers or, if the step was refused, to the refusal.
 
 use alloc::vec::Vec;
 

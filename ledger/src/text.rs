@@ -1,14 +1,15 @@
 //! The text fields of an account or a transfer: a searchable reference and a human-readable memo.
 //!
-//! If a transfer belongs to a transaction, its text has a third part, which identifies the transaction and the step
-//! ([`Leg`]). So every cache, digest and reply that includes a transfer's text includes that part too.
+//! If a transfer belongs to a transaction, its `Text` has a third part ([`Leg`]), which identifies the transaction and
+//! the step. As a result, that part is automatically included wherever the `Text` is: in caches, digests and replies.
 //!
 //! Invariants
-//! * A `Text` is validated on construction: it is within its length limits and has no control character.
+//! * A `Text` is validated on construction: it is within its length limits and contains no control characters.
 //! * The forbidden characters are listed here rather than taken from a Unicode table, so that all builds agree on them.
 //! * `Debug` prints only lengths, so that text never appears in a log line or a panic message.
 //!
-//! Not here: escaping for HTML or CSV (where those are written), the index by reference (`recent.rs`, then the store).
+//! Not here: escaping for HTML or CSV (done by the code that writes those formats), and the index on references
+//! (`recent.rs` in memory, `raft-store` on disk).
 
 use alloc::{borrow::Cow, sync::Arc, vec::Vec};
 use core::fmt;

@@ -10,14 +10,15 @@
 //!           └──timeout──► expired
 //! ```
 //!
-//! A step has *items*, such as a fare and a tip. In an item, the *sources* pay one account, `to`, which then pays the
-//! *splits*. The rules expand a step into *legs*: ordinary transfers in one linked chain.
+//! A step has *items*, such as a fare and a tip. In an item, the *sources* pay one account, `to`, which can then pass
+//! parts of the amount on to other accounts, the *splits*. The rules expand a step into *legs*: ordinary transfers in
+//! one linked chain.
 //!
 //! Steps of different transactions can be *linked* into a *group*, which is booked atomically. A step can also have
 //! *conditions* on the balances of accounts, and is refused if a condition fails.
 //!
-//! A transaction has no record of its own. Each leg records the step and item that it belongs to, and an index maps a
-//! step's key to its legs, or to its latest refusal.
+//! A transaction isn't stored as a record of its own. Each leg records the step and item that it belongs to, and an
+//! index maps each step's idempotency key to its legs, or to its latest refusal.
 //!
 //! Not here: how a step is executed (`rules/step.rs`).
 

@@ -1,7 +1,8 @@
 //! The transfer record: its fields, flags and 128-byte encoding.
 //!
 //! Invariants
-//! * `decode` and `encode` are inverses for all 128-byte strings. The text (reference and memo) is stored separately.
+//! * Any 128 bytes can be decoded, and encoding the result gives the same bytes. The reference and the memo are stored
+//!   outside the record.
 //! * A recorded transfer never changes. The state of a pending transfer is stored separately (`PendingState`).
 //!
 //! Not here: which combinations of flags are valid (`rules.rs`), and the fields `original_id`, `limit`, `closed_until`

@@ -2,8 +2,9 @@
 //! with a timeout. There is a total, and a count for each ledger.
 //!
 //! Invariants
-//! * No result and no state digest depends on these counts.
-//! * Only ledgers that have an account are listed, and all of them are, so a refused account or transfer adds no entry.
+//! * These counts don't affect any result or the state digest.
+//! * A ledger is listed if and only if it has at least one account. A refused account or transfer therefore never adds
+//!   a ledger to the list.
 //!
 //! Not here: the quotas (`raft-store/control`), and their enforcement (`node/src/group/quotas.rs`).
 

@@ -1,4 +1,5 @@
-//! Pins the encoding of records and digests, which are stored and compared between versions.
+//! Checks that the encoding of records and digests doesn't change, because they are stored on disk and must match
+//! across versions.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Checks the rounding of shares and refunds against the published vectors, and for all small payments.
+//! Tests how proportional splits and refunds are rounded, both against the published test vectors and exhaustively for
+//! small payments.
 
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Action, Amount, Books, HashKey, Item, ItemAmount, LEGS_MAX, Name, Portion,

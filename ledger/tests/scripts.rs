@@ -4,12 +4,12 @@
 //! separate request, unless it is `linked` to the next one or appears between `request` and `send`. The clock starts at
 //! one second, and advances by a nanosecond for each account or transfer. `Script::run` describes the commands.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test scripts` writes the output into the scripts. Check it against the rules
-//! before you commit it.
+//! `UPDATE_GOLDENFILES=1 cargo test --test scripts` overwrites the expected output in the scripts with the actual
+//! output. Check that the new output is correct before you commit it.
 //!
 //! Invariants
-//! * Each status has a script that is named after it and shows it.
-//! * Debits equal credits and no account exceeds its limit after each request.
+//! * For every status, there is a script of the same name that produces that status.
+//! * After each request, debits equal credits and no account exceeds its limit.
 
 #[path = "script_commands/steps.rs"]
 mod steps;

@@ -1,13 +1,17 @@
 //! The in-memory state that transactions need: the stored results of their steps, and each ledger's closed accounting
 //! period. `transaction.rs` defines the terms.
 //!
-//! Before a step is executed, the storage layer loads the records with these keys from disk:
+//! A step's result is stored under its idempotency key. Before a step is executed, the storage layer loads from disk
+//! the results for the following keys:
 //! * the step's own key, and the key of the transaction's payment or hold;
 //! * if the step is in a group: the group's key;
-//! * if the transaction has a hold on disk: the keys of the capture and of the void.
+//! * if the transaction's hold is on disk: the keys of its capture and its void.
 //!
-//! For a refund of a payment or capture that is on disk, the storage layer also loads the refunded sum of each leg. It
-//! may skip a key whose legs are in memory. A record in memory is newer than a loaded record, and takes precedence.
+//! If the step refunds a payment or capture that is on disk, the storage layer also loads the amount refunded so far
+//! for each of the original transfers (*legs*).
+//!
+//! The storage layer may skip a key if that step's legs are still in memory. If a key has both a result in memory and a
+//! result loaded from disk, the one in memory is newer and takes precedence.
 
 use alloc::vec::Vec;
 

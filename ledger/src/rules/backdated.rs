@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! * A transfer's effective time is never later than its timestamp. Reports by effective time rely on that.
-//! * No new transfer is effective within its ledger's closed accounting period. A transfer without the flag needs no
-//!   check, because its timestamp is later than that of every closing.
+//! * A new transfer's effective time can't fall within its ledger's closed accounting period. Only backdated transfers
+//!   need this check. Any other transfer is effective at its own timestamp, which is always after the closed period.
 //!
 //! Not here: comparing a refund's effective time with that of the refunded transfer (`refund.rs`), and the steps of
 //! transactions (`step.rs`).

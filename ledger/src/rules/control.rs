@@ -2,13 +2,14 @@
 //! account, sets that account's overdraft limit, or closes its ledger's accounting period up to a past time.
 //!
 //! Invariants
-//! * A control transfer moves no money, so a client that may send only control transfers can't change a balance.
-//! * It also works on closed accounts. Otherwise any writer could evade a freeze by closing and reopening the account.
-//! * A freeze blocks only debits. An account that spends by being credited can't be frozen, because the freeze wouldn't
-//!   protect it.
-//! * An overdraft limit is never set below the current overdraft, so no account exceeds its limit.
-//! * A closed period can only be extended, and ends before the timestamp of the transfer that closes it. So a later
-//!   transfer that isn't backdated never falls into the period.
+//! * A control transfer never moves money, so a client that is restricted to control transfers can't change a balance.
+//! * Control transfers also work on closed accounts. Otherwise any writer could evade a freeze by closing and reopening
+//!   the account.
+//! * A freeze blocks only debits. An account with the flag `credits_must_not_exceed_debits` can't be frozen: money
+//!   leaves such an account through credits, so a freeze wouldn't protect it.
+//! * An overdraft limit can't be set below the amount by which the account is already overdrawn.
+//! * A closed period can be extended, but never shortened. It must end before the timestamp of the control transfer
+//!   that closes it, so a later transfer can't fall within the period unless it is backdated.
 
 use super::event::EventTime;
 use super::move_or_reserve::{Resolved, check_fields, find_accounts};

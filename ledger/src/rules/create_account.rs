@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! * An account starts with zero balances.
-//! * An id is used only once. An identical retry returns `exists`. A different account with the same id returns a
-//!   status that names the first differing field.
+//! * An id is used only once. An identical retry returns `exists`. If the id exists but the fields differ, the status
+//!   names the first field that differs.
 //! * A retry is compared with the account's current flags, so it returns `exists_with_different_flags` if the account
 //!   has since been closed. The comparison ignores whether the account is frozen.
 

@@ -1,12 +1,14 @@
-//! Creates a transfer of any kind: checks that its id is unused, and passes it to the rule for its kind.
+//! Creates a transfer of any kind: checks that its id is unused, and then passes the transfer to the rule for that
+//! kind.
 //!
-//! Ordinary and pending transfers continue in `move_or_reserve.rs`, posts and voids in `post_or_void.rs`, refunds in
+//! Ordinary and pending transfers are handled in `move_or_reserve.rs`, posts and voids in `post_or_void.rs`, refunds in
 //! `refund.rs`, and control transfers in `control.rs`.
 //!
 //! Invariants
-//! * An id is used only once. An identical retry returns `exists`. A different transfer with the same id returns a
-//!   status that names the first differing field.
-//! * An id that an earlier failure has made unusable (a *burnt* id) returns `id_already_failed`.
+//! * An id is used only once. An identical retry returns `exists`. If the id exists but the fields differ, the status
+//!   names the first field that differs.
+//! * Some refusals *burn* the transfer's id, so that it can't be used again. A later transfer with that id returns
+//!   `id_already_failed`.
 
 use super::event::{Event, EventTime, event_basics};
 use super::move_or_reserve::{BALANCING, Resolved, move_or_reserve};

@@ -1,9 +1,9 @@
 //! Expires a pending transfer that was neither posted nor voided in time.
 //!
 //! Invariants
-//! * An expiry records a change event, but no transfer.
-//! * An expiry releases the whole reserved amount. It also reopens the accounts that the pending transfer closed, even
-//!   if another transfer has closed them too.
+//! * An expiry records a change event, but doesn't create a transfer.
+//! * An expiry releases the whole reserved amount. If the pending transfer closed an account, the expiry reopens that
+//!   account, even if another transfer has also closed it.
 
 use super::post_or_void;
 use crate::books::Decision;

@@ -1,13 +1,17 @@
 //! Validates the timestamps of imported accounts and transfers, which keep the timestamps that they had in another
 //! system.
 //!
-//! Either all events of a request are imported, or none is. The first event determines which.
+//! A request can't mix imported and ordinary events (accounts or transfers). Its first event determines which kind the
+//! request contains.
 //!
 //! Invariants
 //! * An imported timestamp is within 1 .. 2^63 - 1, and earlier than the time of the request.
-//! * An imported account's timestamp is later than that of every account, and differs from that of every transfer. The
-//!   reverse holds for an imported transfer. So timestamps stay unique, and accounts and transfers each stay sorted.
-//! * The order is checked after the check for `exists`, so that an import can be retried.
+//! * An imported account's timestamp must be later than that of every existing account, and must not equal that of any
+//!   transfer. Likewise, an imported transfer's timestamp must be later than that of every existing transfer, and must
+//!   not equal that of any account. This keeps timestamps unique, and keeps both accounts and transfers in timestamp
+//!   order.
+//! * The duplicate check runs before the timestamp order is checked, so a retried import returns `exists` rather than
+//!   failing.
 
 use super::event::{Event, EventTime};
 use super::refuse_if;

@@ -3,11 +3,11 @@
 //! Refunds and control transfers reuse some of these functions.
 //!
 //! Invariants
-//! * Overflow of a balance is checked before the accounts' limits.
-//! * Incoming money that is only pending can't be spent. For example, a limit on debits counts the posted credits, but
-//!   not pending credits.
-//! * The overdraft limit is read only if the transfer would be refused without it. A balancing transfer, which moves at
-//!   most the available balance, never uses the overdraft.
+//! * Balances are checked for overflow before they are checked against the accounts' limits.
+//! * Incoming money that is only pending can't be spent. For example, if an account's debits must not exceed its
+//!   credits, only its posted credits count.
+//! * The overdraft limit is looked up only if the transfer would overdraw the account.
+//! * A balancing transfer moves at most the available balance, and never draws on the overdraft.
 //!
 //! Not here: the checks of the transfer's id (`create_transfer.rs`).
 

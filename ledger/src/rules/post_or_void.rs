@@ -3,9 +3,11 @@
 //! Invariants
 //! * A pending transfer is resolved once: posted, voided or expired.
 //! * A post moves at most the reserved amount and releases the rest. A void releases all of it.
-//! * Nothing here can overflow or exceed a limit: the reserved amount was checked when the transfer was created.
-//! * A field that is zero is inherited from the pending transfer, including when a retry is compared with the stored
-//!   transfer. The text and the effective time aren't inherited.
+//! * A post or void can't overflow a balance or exceed a limit, because the reserved amount was checked when the
+//!   pending transfer was created.
+//! * If a field of the post or void is zero, it inherits its value from the pending transfer. The same applies when a
+//!   retry is compared with the stored post or void. The reference, the memo and the effective time are never
+//!   inherited.
 //! * Freezing an account blocks neither a post nor a void, because the money was reserved before the freeze.
 
 use super::event::EventTime;

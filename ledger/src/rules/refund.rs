@@ -2,10 +2,10 @@
 //!
 //! Invariants
 //! * The refunds of an original never add up to more than its amount.
-//! * A refund has its original's accounts, swapped.
-//! * A field that is zero is inherited from the original, including when a retry is compared with the stored refund.
-//!   The text and the effective time aren't inherited.
-//! * A refund is never effective before its original.
+//! * A refund uses the same two accounts as the original, with debit and credit swapped.
+//! * If a field of the refund is zero, it inherits its value from the original. The same applies when a retry is
+//!   compared with the stored refund. The reference, the memo and the effective time are never inherited.
+//! * A refund's effective time (accounting date) is never earlier than the original's.
 
 use super::event::EventTime;
 use super::move_or_reserve::book;

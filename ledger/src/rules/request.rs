@@ -7,8 +7,9 @@
 //! Invariants
 //! * If the last event of a request has the flag `linked`, it returns `linked_event_chain_open`, even if its chain has
 //!   already failed.
-//! * If the first failing event of a chain has a transient status, such as `exceeds_credits`, its id is *burnt*: it
-//!   can't be used again, although the chain is rolled back. The chain's other ids remain usable.
+//! * If a transfer fails for a reason that could go away later, such as `exceeds_credits`, its id is *burnt*: it can't
+//!   be used again. The id stays burnt even though the transfer's chain is rolled back. The other ids in the chain
+//!   remain usable.
 
 use alloc::vec::Vec;
 

@@ -1,8 +1,8 @@
 //! Executes one step of a transaction: a payment, hold, capture, void or refund.
 //!
-//! A step normally either books its transfers (*legs*) or stores a refusal, under the step's idempotency key. A void
-//! that finds no open hold can succeed without legs. To try again after a refusal, a client sends a higher *attempt*
-//! number. `transaction.rs` defines the other terms.
+//! A step normally either books its transfers (*legs*) or is refused, and the result is stored under the step's
+//! idempotency key. The exception is a void that finds no open hold, which can succeed without booking anything. To try
+//! again after a refusal, a client sends a higher *attempt* number. `transaction.rs` defines the other terms.
 //!
 //! ```text
 //! is a result stored for the key? ─► are the accounts unchanged (conditions.rs)? ─► is the effective time allowed?
@@ -12,11 +12,13 @@
 //!
 //! Invariants
 //! * Either all legs of a step are booked, consecutively in the journal, or none is.
-//! * A key takes effect at most once. After an attempt is refused, neither it nor a lower attempt can take effect.
-//! * An item's sources add up to exactly its amount, and its splits to at most its amount.
+//! * At most one step is booked per idempotency key. Once an attempt has been refused, only an attempt with a higher
+//!   number can be booked.
+//! * In each item of a step, the paying accounts (*sources*) together pay exactly the item's amount. The payee passes
+//!   on at most that amount to other accounts (*splits*).
 //! * The legs of a hold are either all open or all resolved.
-//! * The refunded sum of each leg depends only on the refunded sum of its item.
-//! * No step becomes effective in a closed accounting period.
+//! * The total refunded on each leg depends only on the total refunded on its item, not on how many refunds there were.
+//! * A step can't be booked with an effective time in a closed accounting period.
 //! * A step's result never depends on the records of another ledger.
 //!
 //! Not here: groups of linked steps (`group.rs`).

@@ -1,8 +1,10 @@
 //! Conditions on account balances, which must hold for a transaction step to be booked.
 //!
-//! A *bound*, such as a minimum balance, must hold after the step's transfers. An *unchanged* condition requires that
-//! an account has given balances before them. A bound counts pending amounts at their worst case, so capturing or
-//! voiding a hold never violates a bound that the hold satisfied.
+//! A *bound*, such as a minimum balance, must hold after the step's transfers. An *unchanged* condition requires an
+//! account's balances to equal the specified values before the step.
+//!
+//! A bound assumes the worst case for pending amounts. For example, a minimum balance counts pending debits but not
+//! pending credits. If a hold satisfies a bound, capturing or voiding that hold therefore can't violate the bound.
 //!
 //! Not here: when conditions are checked, and what happens if one fails (`rules/step/conditions.rs`).
 

@@ -28,8 +28,8 @@
 //! ```
 //!
 //! Invariants
-//! * The encoding of a body never changes, because stored fingerprints depend on it. A step that uses a field from a
-//!   later release gets a new version byte, and all other steps keep version 1.
+//! * The encoding of a body never changes, because stored fingerprints depend on it. If a later release adds a field,
+//!   only the steps that use that field get a new version byte. All other steps keep version 1.
 //! * Every successfully decoded step is valid.
 
 use alloc::{boxed::Box, vec::Vec};

@@ -1,7 +1,8 @@
 //! The names that an application chooses: the ids of transactions and refunds, and the names of items.
 //!
 //! Invariants
-//! * A name needs no escaping in a URL path, in JSON or in CSV, and a spreadsheet never interprets it as a formula.
+//! * A name never needs to be escaped in a URL path, in JSON or in CSV, and a spreadsheet never interprets it as a
+//!   formula.
 
 use alloc::sync::Arc;
 use core::{fmt, str::FromStr};

@@ -1,6 +1,6 @@
 //! A step of a transaction, as an application sends it.
 //!
-//! Not here: which values are allowed (`validation.rs`), and the step's bytes and fingerprint (`encoding.rs`).
+//! Not here: which values are allowed (`validation.rs`), and how a step is encoded and hashed (`encoding.rs`).
 
 use alloc::vec::Vec;
 

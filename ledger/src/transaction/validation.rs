@@ -1,6 +1,7 @@
 //! Validates a transaction step without reading the ledger's state.
 //!
-//! A step that fails these checks is malformed. It never enters the log, and its attempt number remains usable.
+//! A step that fails these checks is malformed. It never enters the log, so the client can correct it and resend it
+//! with the same attempt number.
 
 use alloc::{format, string::String};
 use core::fmt;

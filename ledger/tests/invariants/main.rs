@@ -2,17 +2,17 @@
 //! (`model.rs`).
 //!
 //! Ids, accounts, amounts and times are drawn from small ranges, so that edge cases are frequent: retries with one
-//! field changed, chains that fail late, limits, balancing, closing, frozen accounts, refunds, text, imports, expiry at
-//! the exact nanosecond, and amounts near 2^128. Between requests, the test acts as the storage layer: it flushes and
-//! drops write buffers, loads records on demand, and restarts from the flushed state.
+//! field changed, chains that fail late, limits, balancing, closing, frozen accounts, refunds, references and memos,
+//! imports, expiry at the exact nanosecond, and amounts near 2^128. Between requests, the test acts as the storage
+//! layer: it flushes and drops write buffers, loads records on demand, and restarts from the flushed state.
 //!
 //! Invariants
-//! * The status and timestamp of each result equal the model's. So do all accounts, and all change events with their
-//!   balances.
-//! * Debits equal credits, and no account exceeds its limit, after each event.
-//! * Refunds never exceed their original, and a frozen account's debits never grow.
-//! * No result depends on which records are in memory, or on whether there was a restart.
-//! * The running digest equals the recomputed one.
+//! * The ledger and the model agree on the status and timestamp of every result, on every account, and on every change
+//!   event and its balances.
+//! * After each event, debits equal credits and no account exceeds its limit.
+//! * The refunds of a transfer never exceed its amount, and a frozen account's debits never increase.
+//! * Results don't depend on which records are in memory, or on whether there was a restart.
+//! * The incrementally maintained digest (state checksum) equals a digest recomputed from scratch.
 
 mod generators;
 mod model;

@@ -11,8 +11,9 @@
 //!         ACCOUNT unchanged DEBITS_PENDING DEBITS_POSTED CREDITS_PENDING CREDITS_POSTED
 //! ```
 //!
-//! The ledger and all codes are 1 by default. Write `skip` instead of `step` to skip the step rather than execute it.
-//! Write `linked` instead of `step` to link the step to the next step, so that both are executed or skipped together.
+//! The ledger and all codes are 1 by default. Write `skip` instead of `step` to record the step as skipped instead of
+//! executing it. Write `linked` instead of `step` to link the step to the next step, so that both are executed or
+//! skipped together.
 
 use std::fmt::Write as _;
 

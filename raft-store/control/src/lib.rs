@@ -8,12 +8,14 @@
 //! Invariants
 //! * A command's effect depends only on that command and the earlier ones, so every replica has the same audit trail.
 //! * Each audit record includes the hash of the previous record (`proto::audit_chain`).
-//! * That hash covers the messages of refusals, so they are part of the format. All binary versions must produce
-//!   identical messages.
-//! * The cluster version never decreases. A command for a version that this binary doesn't support stops the replica.
-//! * Every command from a suspended identity is refused, regardless of which node admitted it.
-//! * An admin of only some ledgers (a *tenant*) shares one token limit with all admins that descend from it.
-//! * Memory holds the tokens, the quotas and the audit records since the last flush. Older records are only on disk.
+//! * The audit record of a refused command includes the error message, which is hashed with the rest of the record.
+//!   Error messages are therefore part of the format, and every release must word them identically.
+//! * The cluster version never decreases. If a command raises it to a version that this binary doesn't support, the
+//!   replica stops.
+//! * Every command from a suspended identity is refused, regardless of which node accepted the request.
+//! * An admin who is restricted to specific ledgers (a *tenant*) can create only a limited number of tokens. If the
+//!   tenant creates further admin tokens, any tokens created with those count toward the same limit.
+//! * All tokens and quotas are kept in memory. Audit records stay in memory only until they are flushed to disk.
 //!
 //! Not here: who may send a command (`node`), and the accounting rules (`ledger`).
 

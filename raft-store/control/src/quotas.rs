@@ -1,7 +1,7 @@
-//! The quota settings, which limit how many records clients can make each replica keep in memory, in total and per
-//! ledger.
+//! The quota settings, which cap the number of client-created records that each replica must keep in memory, both in
+//! total and per ledger.
 //!
-//! Only the quotas that an operator has set are stored. The others have defaults.
+//! Only the quotas that an operator has set are stored. The others take their default values.
 //!
 //! Not here: the current usage (`ledger/src/usage.rs`), and enforcement (`node/src/group/quotas.rs`). Quotas are
 //! checked before a request is proposed, never when an entry is applied.

@@ -1,11 +1,12 @@
-//! The operator's kill switch, which suspends the cluster's ledger writes (except those of allowed writers), or all
-//! calls by specific identities.
+//! The operator's kill switch. An operator can suspend ledger writes across the cluster, optionally exempting a list of
+//! *allowed writers*. An operator can also suspend a specific identity, which blocks all of its calls.
 //!
 //! Invariants
 //! * A suspended identity can't write, even if it is also listed as an allowed writer.
 //! * A caller can't suspend itself.
 //!
-//! Not here: refusing the writes (`raft-store/src/state_machine.rs`) and the other calls (`node/src/credentials.rs`).
+//! Not here: enforcement, which is in `raft-store/src/state_machine.rs` for writes and in `node/src/credentials.rs` for
+//! other calls.
 
 use std::collections::BTreeSet;
 

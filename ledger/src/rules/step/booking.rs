@@ -3,8 +3,8 @@
 //!
 //! Invariants
 //! * If a leg is refused, the earlier legs of its chain are rolled back.
-//! * A leg's id is derived from its timestamp. The id is always unused, because timestamps are unique and clients can't
-//!   use such ids.
+//! * A leg's id is derived from its timestamp. It can't collide with another id, because timestamps are unique and
+//!   clients aren't allowed to use ids of this form.
 
 use alloc::vec::Vec;
 

@@ -4,10 +4,10 @@
 //! checked afterwards. If a check fails, the calling code rolls the step back.
 //!
 //! Invariants
-//! * The bounds of a booked step hold immediately after its last leg.
-//! * If its conditions hold, a step has the same result as it would have without them.
-//! * An account's balances are read only after checking that the account is in the step's ledger, so no result depends
-//!   on another ledger.
+//! * If a step is booked, the balances are within the step's bounds immediately after its last leg.
+//! * If a step's conditions are met, its result is the same as it would be without them.
+//! * An account's balances are read only after checking that the account is in the step's ledger, so a result never
+//!   depends on another ledger.
 
 use super::fault::Fault;
 use crate::{Balances, Books, Condition, Requirement, Step, StepStatus as Status};

@@ -1,10 +1,11 @@
 //! The reason why a transaction step can't be booked ([`Fault`]), and its conversion into a stored refusal.
 //!
-//! A check reports a [`Fault`] while the step's earlier transfers are still booked. The fault is converted after those
-//! transfers are rolled back, so the refusal can show an account's value both with and without the step.
+//! A check reports a [`Fault`] partway through a step, when some of the step's transfers may already be booked. If a
+//! limit was exceeded, the fault records the balance that the account would have reached. The fault is converted into a
+//! refusal after the transfers are rolled back, so the refusal can also report the balance before the step.
 //!
 //! Invariants
-//! * A refusal includes an account's amounts only if a check has confirmed that the account is in the step's ledger.
+//! * A refusal includes an account's balances only if the account is known to be in the step's ledger.
 
 use alloc::boxed::Box;
 

@@ -1,25 +1,29 @@
 //! Executes a *group*: two or more linked transaction steps (its *members*), which are booked atomically.
 //!
-//! A group may be a retry, so the stored results are checked first. A member that was already booked has transfers
-//! (*legs*). A step's *body* is its content, without the attempt number and conditions. The first matching row applies:
+//! The request may be a retry, so the stored results are checked first. In the table below, the first matching row
+//! applies. A step's *body* is its content, excluding the attempt number and conditions.
 //!
-//! | found                                                        | status                       |
-//! |--------------------------------------------------------------|------------------------------|
-//! | all members have legs, with the same bodies                  | `exists`                     |
-//! | all members have legs, and a body differs                    | `exists_with_different_body` |
-//! | only some members have legs                                  | `step_already_booked`        |
-//! | the group's key has a refusal of this attempt and body       | the same refusal             |
-//! | it has another refusal of this attempt, or of a higher one   | `attempt_already_refused`    |
-//! | anything else                                                | the group is executed now    |
+//! | stored result                                          | status                       |
+//! |--------------------------------------------------------|------------------------------|
+//! | all members are already booked, with the same bodies   | `exists`                     |
+//! | all members are already booked, but a body differs     | `exists_with_different_body` |
+//! | only some members are already booked                   | `step_already_booked`        |
+//! | this attempt was already refused, with the same bodies | the same status as before    |
+//! | this attempt was refused with different bodies         | `attempt_already_refused`    |
+//! | an attempt with a higher number was refused            | `attempt_already_refused`    |
+//! | anything else                                          | the group is executed now    |
 //!
-//! In the first three rows the group can never be booked, so nothing needs to be stored.
+//! In the first three cases nothing needs to be stored: a step is booked at most once, so the group can't be booked by
+//! this attempt or by any later one.
 //!
 //! Invariants
-//! * Either all members book legs, or none does. So a void that finds no open hold fails its group, although the void
-//!   would succeed alone. Otherwise two groups could both replace the same expired hold.
-//! * A group's refusal is stored only under the group's key. It doesn't affect unlinked steps or other groups, and
-//!   their refusals don't affect the group.
-//! * A member's conditions see the legs of the earlier members, but not those of the later members.
+//! * Either every member books its transfers (*legs*), or none does.
+//! * A void that finds no open hold makes its group fail, even though the same void would succeed on its own.
+//!   Otherwise, two groups that each void the same expired hold and place a new hold could both succeed.
+//! * A group's refusal is stored under an idempotency key for the group as a whole, not under the members' keys. It
+//!   therefore doesn't affect standalone steps or other groups, and their refusals don't affect this group.
+//! * A member's conditions are checked against balances that include the legs of earlier members, but not of later
+//!   ones.
 //! * The legs of all members form one chain, with consecutive timestamps.
 
 use alloc::vec::Vec;

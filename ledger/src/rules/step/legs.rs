@@ -1,5 +1,5 @@
-//! The types that the planning and the booking of a transaction step share: its existing transfers (*legs*), and the
-//! legs to be booked.
+//! Types for the transfers (*legs*) of a transaction step, both those already booked and those still to be booked. The
+//! planning code and the booking code share these types.
 
 use alloc::vec::Vec;
 

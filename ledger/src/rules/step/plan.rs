@@ -5,16 +5,17 @@
 //!
 //! ```text
 //! 1. in a capture, a post or a void for each held leg     source ─► to
-//! 2. a leg for each source that gives something           source ─► to
-//! 3. a leg for each split that gets something             to ─► split
+//! 2. a leg for each source that pays anything             source ─► to
+//! 3. a leg for each split that gets anything              to ─► split
 //! ```
 //!
 //! Invariants
 //! * An account's balance is read only after checking that the account is in the step's ledger. Otherwise the result
 //!   could reveal the balance of another tenant's account.
-//! * No amount makes the planning panic. A leg that would overflow a balance is refused when it is booked.
+//! * Planning never panics, however large the amounts are. A leg that would overflow a balance is refused when it is
+//!   booked.
 //!
-//! Not here: limits, freezes and closed accounts, which the rules of transfers check (`booking.rs`).
+//! Not here: limits, freezes and closed accounts, which are checked when the legs are booked (`booking.rs`).
 
 use alloc::vec::Vec;
 

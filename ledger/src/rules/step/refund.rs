@@ -5,9 +5,10 @@
 //! is repaid before the promotional credit that was spent ahead of it.
 //!
 //! Invariants
-//! * The refunded sum of each leg depends only on the item's refunded sum, and never decreases as that sum grows.
-//! * After a full refund, each leg has returned exactly its amount.
-//! * The rounding must never change, because stored sums depend on it.
+//! * The total refunded on each leg depends only on the total refunded on the item, not on how many refunds there were.
+//!   A leg's total never decreases when the item's total increases.
+//! * Once an item is fully refunded, each of its legs has been refunded exactly its original amount.
+//! * The rounding rule must never change, because each refund builds on the totals that earlier refunds have stored.
 
 use alloc::vec::Vec;
 
