@@ -1,4 +1,5 @@
-//! Runs openraft's own storage test suite on the log and on both engines of the state.
+//! Runs openraft's own storage test suite against the log and the state machine, on both storage engines (RocksDB and
+//! in-memory).
 //!
 //! The suite tests the behaviour that openraft relies on. Durability, write ordering and corruption are tested in
 //! `raft-store/log/tests/log_crash_points.rs` and `tests/state/`.

@@ -1,4 +1,5 @@
-//! Tests administrative actions: their audit trail on every node, and the cluster version that they require.
+//! Tests administrative actions, such as revoking tokens, upgrading and draining nodes, and checks that their audit
+//! trail is replicated to every node.
 
 use std::time::Duration;
 

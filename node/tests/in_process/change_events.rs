@@ -1,4 +1,5 @@
-//! Tests the change stream: cursors that come from a different history, and long polls over gRPC.
+//! Tests the change stream: long polls over gRPC, and the rejection of a cursor that doesn't match this cluster's
+//! history of events.
 
 use jangbu_ledger::{ChangeEventsFilter, Cursor};
 use jangbu_proto::{

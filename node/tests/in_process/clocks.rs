@@ -1,4 +1,5 @@
-//! Tests clock skew: a wrong clock doesn't affect the timestamps in the log, and its node gives up the leadership.
+//! Tests clock skew: a wrong clock doesn't affect the timestamps in the log, and a leader whose clock is wrong steps
+//! down.
 
 use std::{
     sync::{

@@ -1,6 +1,6 @@
 //! Tests that a node detects damaged files, never serves damaged data, and repairs itself where that is safe.
 //!
-//! The tests are in the submodules, and this file has their shared helpers.
+//! The tests are in the submodules, and this file contains their shared helpers.
 
 mod bad_block;
 mod every_file;

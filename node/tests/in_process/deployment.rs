@@ -1,4 +1,6 @@
-//! Checks the deployment files in `ops/deploy` against the node's configuration. `ops/deploy/tests` renders the chart.
+//! Checks the deployment files in `ops/deploy` against the node's configuration.
+//!
+//! Not here: rendering the Helm chart (`ops/deploy/tests`).
 
 use std::{fs, path::Path, time::Duration};
 

@@ -1,5 +1,6 @@
-//! Tests that a diverged replica is detected: by comparing state digests if its files' checksums are valid, and by a
-//! deep verification if they aren't.
+//! Tests that a replica with incorrect state is detected. A wrong value with a valid checksum is found when the
+//! replicas compare their state digests. A value that fails its checksum is found by a deep verification, which also
+//! reads the stored indexes.
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -1,5 +1,7 @@
-//! Tests a node whose disk is filling up. Space is reserved for open pending transfers, log entries that are retained
-//! for a backup or an offline voter are purged in time, and a snapshot that doesn't fit is refused.
+//! Tests a node whose disk is filling up. The node must:
+//! * reserve space for open pending transfers;
+//! * purge the log before the disk is full, even if it was retaining entries for a backup or an offline voter;
+//! * refuse a snapshot that doesn't fit.
 
 use std::{
     fs, io,

@@ -1,4 +1,5 @@
-//! Tests the identity checks on calls between nodes: false identities, unknown nodes, and other clusters.
+//! Tests the identity checks on calls between nodes, with callers that claim a false identity, are unknown, or belong
+//! to another cluster.
 
 use std::time::Duration;
 

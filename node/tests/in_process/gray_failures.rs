@@ -1,5 +1,5 @@
-//! Tests gray (partial) failures: heartbeats succeed while log replication stalls, a disk hangs, or a single link is
-//! cut.
+//! Tests gray (partial) failures: log replication that stalls while heartbeats still succeed, a disk that hangs, and a
+//! single broken network link.
 
 use std::{
     io,

@@ -1,4 +1,4 @@
-//! Tests the `BatchGetAccountTransfers` stream, which reads the histories of accounts.
+//! Tests the `BatchGetAccountTransfers` stream, which returns the transfer histories of several accounts.
 
 use futures_util::stream;
 use jangbu_proto::{

@@ -1,6 +1,7 @@
 //! Tests that gRPC and HTTP return the same responses to the same sequence of requests.
 //!
-//! Each protocol writes to a separate cluster. Both then read from one cluster, so that the timestamps are equal too.
+//! The writes go to two clusters, one per protocol. The reads all go to the same cluster, so that even the timestamps
+//! in the responses must match.
 
 use jangbu_ledger::{AccountId, ChangeEventsFilter, CreateAccountStatus, CreateTransferStatus, Cursor, EventsStart};
 use jangbu_proto::{

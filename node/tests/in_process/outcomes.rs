@@ -1,4 +1,4 @@
-//! Tests that the client outcome statistics count each write request once, under the outcome that its client saw.
+//! Tests that a node's statistics count each write request exactly once, under the outcome that the client saw.
 
 use std::{collections::BTreeMap, time::Duration};
 

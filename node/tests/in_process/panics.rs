@@ -1,7 +1,7 @@
 //! Tests that a panic in a client's call fails only that call, whereas a panic in one of the node's own tasks
 //! terminates `jangbud`.
 //!
-//! Not here: the exit of the process (`tests/cluster/skip_entry.rs`).
+//! Not here: checking that the process really exits (`tests/cluster/skip_entry.rs`).
 
 use std::sync::{
     Arc, Mutex,

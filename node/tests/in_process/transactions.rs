@@ -1,6 +1,6 @@
-//! Tests transactions through HTTP and gRPC: their results, their refusals, and malformed steps.
+//! Tests transactions through HTTP and gRPC: booked steps, refused steps and malformed steps.
 //!
-//! Not here: tenants (`service.rs`), and steps at a limit (`quotas.rs`, `disk_space.rs`).
+//! Not here: tenants (`service.rs`), and steps that run into a quota (`quotas.rs`) or low disk space (`disk_space.rs`).
 
 use futures_util::stream;
 use jangbu_ledger::{Amount, Name, Step, StepResult, Transaction};

@@ -1,14 +1,15 @@
 //! Runs blocking work, mainly disk I/O, on dedicated threads outside the async runtime.
 //!
 //! A [`Lane`] is a queue for one class of work. [`Lanes`] gives each lane its own thread, so that a log write never
-//! waits behind a snapshot. The simulator instead runs the work inline after a simulated delay, because its disk is
-//! bound to the simulated host's thread.
+//! waits behind a snapshot. The simulator instead runs the work inline after a simulated delay, because a simulated
+//! disk can only be accessed from the thread that runs its host.
 //!
 //! Invariants
-//! * Work is queued when `run` is called, and runs even if its future is dropped.
+//! * Work is queued when `run` is called, and runs even if the returned future is dropped.
 //! * A lane runs one job at a time, in FIFO order. The exception is [`Lane::Read`], which is an unordered thread pool.
 //! * A panic in a lane terminates the process, because partly completed disk work can't be trusted. The exception is
-//!   [`Lane::Read`], which mainly runs clients' queries: its panics propagate to the waiting task.
+//!   [`Lane::Read`], which mainly runs client queries. A panic there propagates to the task that is waiting for the
+//!   result.
 
 use std::{
     collections::VecDeque,

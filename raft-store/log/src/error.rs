@@ -4,8 +4,8 @@
 //! Each error says what happened, where, and what the operator can do. The failed operation must not be retried: a
 //! replica that can't trust its disk stops, and recovers through a restart or a snapshot.
 //!
-//! Not here: refusals by the accounting rules (`ledger`'s statuses), and failures of the cluster (`node`'s
-//! `NodeError`).
+//! Not here: requests that the accounting rules refuse (the statuses in `ledger`), and cluster failures (`NodeError` in
+//! `node`).
 
 use std::{io, path::PathBuf, sync::Arc};
 

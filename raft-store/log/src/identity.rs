@@ -5,25 +5,29 @@
 //! <data_dir>/lock        held while a node runs
 //! <data_dir>/identity    { magic u32, version u32, node_id u64, incarnation [u8; 16], log_fingerprint u64,
 //!                          has_cluster u8, status u8, zero [u8; 6], cluster_id [u8; 16],
-//!                          the data of the status, predecessor ids [[u8; 16]], checksum u32 }
+//!                          status-specific data, predecessor ids [[u8; 16]], checksum u32 }
 //! ```
 //!
 //! The *incarnation* is a random id that is generated when the directory is initialized. A node whose directory was
-//! wiped gets a new incarnation, so the cluster can refuse it under its old node id.
+//! wiped gets a new incarnation, so the cluster can detect the wipe and refuse to let the node rejoin under its old
+//! node id.
 //!
-//! At the first start, the identity is written after the log and the state are created, and before the log is used. So
-//! data has been lost if the identity exists without a log or a state, or if a log has records but no identity.
+//! On its first start, a node creates the log and the state, then writes the identity file, and only then uses the log.
+//! This order makes data loss detectable. If the identity file exists, the log and the state must exist too. If the log
+//! contains records, the identity file must exist.
 //!
-//! The identity also records the fingerprint of the log that was created with it. Log recovery rejects files with
-//! another fingerprint, because another node's log may be missing entries that this node has acknowledged.
+//! The identity file also stores the log's *fingerprint*, a value that distinguishes this log from any other. Log
+//! recovery rejects files with a different fingerprint, because a log that was copied from another node may be missing
+//! entries that this node has acknowledged.
 //!
 //! Invariants
 //! * A directory's node id and incarnation never change. Its cluster changes only in a disaster recovery
 //!   (`jangbu recover`), which creates a new cluster that *supersedes* the old cluster.
-//! * A directory that was superseded, or whose recovery has begun, never becomes active in its old cluster again.
-//! * Two processes never have the same directory open.
+//! * Once a directory is marked as superseded, or a disaster recovery has begun in it, the directory can never be used
+//!   in its old cluster again.
+//! * Two processes never have the same directory open at the same time.
 //!
-//! Not here: which nodes belong to the cluster (membership, in the log).
+//! Not here: which nodes belong to the cluster (the membership is stored in the Raft log).
 
 mod open_file;
 

@@ -1,5 +1,5 @@
-//! The on-disk Raft log, and the foundations of all storage code: the data directory's layout and identity, snapshot
-//! manifests, and the interfaces to the disk and to I/O threads. This crate builds without RocksDB.
+//! The on-disk Raft log, and the building blocks that all storage code shares: the data directory's layout and
+//! identity, snapshot manifests, and the interfaces to the disk and to I/O threads. This crate builds without RocksDB.
 //!
 //! ```text
 //! openraft ── LogStore (log_store.rs) ── log/       one ordered stream of records, in segment files

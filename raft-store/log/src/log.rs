@@ -2,33 +2,34 @@
 //! is divided into segment files.
 //!
 //! ```text
-//! append, save_vote, …  ->  queue  ->  Log lane: write all that is queued, one fdatasync, then the callbacks in order
+//! append, save_vote, …  ->  queue  ->  Log lane: write all queued records, fdatasync once, run the callbacks in order
 //!        |                                   |
 //!        v                                   v
 //! index + cache (memory)              000000000007.segment   spare-000000000003
 //! ```
 //!
 //! The *Log lane* is the thread that writes the log (`blocking.rs`). A *position* is a byte offset from the beginning
-//! of the stream, and keeps increasing when files are reused. A record gets its position when it is queued, so records
-//! reach the disk in queue order.
+//! of the stream. Positions keep increasing even when segment files are reused. A record gets its position when it is
+//! queued, so records reach the disk in queue order.
 //!
 //! ```text
 //! record.rs     format of one record: header, checksums
 //! segment.rs    segment files: names, creation, reuse
 //! index.rs      the position of each entry, and which leader proposed it
 //! cache.rs      the newest entries, in memory
-//! writer.rs     the queue, group commit, the next segment, reclaiming purged ones
-//! anchor.rs     the file that records the log's durable end
-//! lost_files.rs detects files that were deleted while they are open, and copies them back
+//! writer.rs     the queue, group commit, segment rollover, reclaiming purged segments
+//! anchor.rs     the file that records how far the log has been synced
+//! lost_files.rs detects files that were deleted while open, and restores them
 //! scrub.rs      verifies stored entries in the background
 //! recovery.rs   reads the files at startup: truncates a torn tail, and detects corruption
 //! sync_times.rs histogram of sync durations
 //! ```
 //!
 //! Invariants
-//! * Votes and entries share one stream, so after a crash a later record never survives without the earlier records.
-//! * A record is acknowledged only after it is synced, and acknowledgements follow the order of the stream.
-//! * An entry is evicted from the cache only after it was written to disk.
+//! * Votes and entries share one stream, so if a record is recovered after a crash, all earlier records are recovered
+//!   too.
+//! * A record is acknowledged only after it is synced, and records are acknowledged in stream order.
+//! * An entry is evicted from the cache only after it has been written to disk.
 //! * A failed write or sync is never retried. The store fails permanently (`error.rs`).
 //!
 //! Not here: openraft's storage traits (`log_store.rs`).

@@ -3,9 +3,10 @@
 //! A [`LogStore`] is cheap to clone. The Raft core, each replication stream and the state machine's task share one log.
 //!
 //! Invariants
-//! * `append` returns when the entries can be read; its callback fires when they are durable, in order.
-//! * `save_vote` returns when the vote is durable. Truncating and purging return without waiting for a sync, which is
-//!   safe because their records precede any record that depends on them.
+//! * `append` returns as soon as the entries can be read. Its callback fires once they are durable, and callbacks fire
+//!   in the order of the appends.
+//! * `save_vote` returns when the vote is durable. Truncating and purging return without waiting for a sync. This is
+//!   safe because the log is written in order: once a later record is durable, so is the truncation or purge.
 //! * Reading never delays writing.
 //! * A read for replication or for the state machine either starts at the requested entry or returns nothing. A
 //!   concurrent purge never causes a gap in the result.

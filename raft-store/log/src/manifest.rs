@@ -3,7 +3,7 @@
 //! A manifest is stored as one line of JSON, followed by a line with the checksum of that JSON.
 //!
 //! Invariants
-//! * The manifest is written last, so a directory with a manifest is complete.
+//! * The manifest is written last, so a snapshot directory that contains a manifest is complete.
 //! * A manifest is used only after its own checksum is verified.
 //!
 //! Not here: the snapshot's files (`raft-store/src/snapshot.rs`).

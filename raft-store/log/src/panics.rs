@@ -1,16 +1,18 @@
 //! Distinguishes panics that must terminate the process from panics that fail only one call.
 //!
-//! Work is marked as *critical* if the replica can't continue without it: the tasks of Raft and of the state machine
+//! Work is marked as *critical* if the replica can't continue without it: the Raft and state machine tasks
 //! (`runtime.rs`), the threads that write to disk (`blocking.rs`), and a node's background tasks. If [`is_critical`]
 //! returns true, the panic hook of `jangbud` exits the process before unwinding. Any other panic unwinds only its own
 //! task, which serves one call or one connection.
 //!
-//! Without that hook the mark has no effect, so `skip-entry` and the simulator can handle panics differently.
+//! Marking work as critical has no effect unless that hook is installed. This lets `jangbu skip-entry` and the
+//! simulator handle panics in their own way.
 //!
 //! Invariants
-//! * The mark isn't inherited: a task that critical work spawns for a call or a connection is not critical.
-//! * A call that panics while holding a shared lock poisons the lock, and the next use of that lock is a critical panic
-//!   ([`poisoned`]).
+//! * The mark isn't inherited. If a critical task spawns a task to serve a call or a connection, the new task is not
+//!   critical.
+//! * If a call panics while it holds a lock on shared data, the lock is poisoned. The next task that takes the lock
+//!   raises a critical panic, because the data may be inconsistent ([`poisoned`]).
 
 use std::sync::PoisonError;
 

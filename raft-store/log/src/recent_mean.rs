@@ -1,4 +1,4 @@
-//! A moving average of how long an operation takes, which one task updates and any task reads.
+//! A moving average of how long an operation takes. One task updates the average, and any task can read it.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},

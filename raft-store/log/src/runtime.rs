@@ -1,8 +1,8 @@
 //! The async runtime that openraft runs on: tokio, with a seedable random number generator.
 //!
-//! openraft takes its random election timeouts from `thread_rng`. In production, the operating system seeds each value.
-//! A simulation first calls [`set_thread_seed`], which makes the values reproducible. The seed is thread-local rather
-//! than task-local, because openraft also generates random numbers in tasks that hyper has spawned.
+//! openraft takes its random election timeouts from `thread_rng`. In production, that generator is seeded by the
+//! operating system. A simulation first calls [`set_thread_seed`], which makes the timeouts reproducible. The seed is
+//! thread-local rather than task-local, because openraft also generates random numbers in tasks that hyper has spawned.
 //!
 //! Invariants
 //! * Production and the simulator use the same runtime type, and so run the same code.

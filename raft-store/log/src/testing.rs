@@ -1,7 +1,8 @@
 //! Test doubles for the disk and the I/O threads: a disk that crashes at a chosen operation, and work queues that a
 //! test runs step by step.
 //!
-//! The module is public because the state's tests, the simulator and the fuzzer use it too. Production code doesn't.
+//! The module is public because the `raft-store` tests, the simulator and the fuzzer also use it. Production code
+//! doesn't use it.
 
 mod crash_vfs;
 mod hostile_bodies;

@@ -1,7 +1,7 @@
 //! openraft's type parameters, and the conversion of its entries to and from our encoding (`proto::entry`).
 //!
 //! Invariants
-//! * openraft's own serialisation is never used, neither on disk nor on the wire.
+//! * openraft's own serialisation is never used, either on disk or on the wire.
 //!
 //! Not here: what a command means (`proto::batch`, `raft-store/src/state_machine.rs`).
 

@@ -1,12 +1,12 @@
 //! The file system interface: every file that must survive a crash is accessed through it.
 //!
 //! [`StdVfs`] is the real file system. The simulator implements the same trait with a file system that tears writes,
-//! loses unsynced data and injects errors. So the storage code runs unchanged in production and in simulations.
+//! loses unsynced data and injects errors. The storage code therefore runs unchanged in production and in simulations.
 //!
 //! Invariants
 //! * Data that was written before a successful `sync_data` survives a crash. Unsynced data may be kept, torn or lost.
 //! * Creating, renaming or removing a file is durable only after its directory is synced with `sync_dir`.
-//! * Destructors never sync. A simulated crash runs destructors, and must not make anything durable.
+//! * Destructors never sync. They also run during a simulated crash, which must not make any data durable.
 //!
 //! Not here: when to sync (`log/writer.rs`, `raft-store/src/snapshot.rs`), and RocksDB, which accesses its files
 //! directly.

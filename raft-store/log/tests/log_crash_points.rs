@@ -1,11 +1,12 @@
-//! Crash tests of the log: crashes at every disk operation, with every way of losing unsynced data, and then recovers.
+//! Crash tests for the log. They simulate a crash at each disk operation in turn, lose the unsynced data in each of
+//! several ways, and then recover the log.
 //!
 //! The workload appends entries of many sizes, saves votes, truncates, purges, and rolls over and reuses segments. I/O
 //! runs in bursts, so that several writes wait for one sync. The workload is deterministic, so operation k is the same
 //! in every run.
 //!
-//! After each crash, the log must reflect a prefix of the operations that includes every acknowledged operation. The
-//! test then continues, crashes a second time, and repeats the check.
+//! After each crash, the recovered log must reflect a prefix of the workload, and that prefix must include every
+//! acknowledged operation. The test then continues, crashes a second time, and repeats the check.
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,5 @@
-//! Corrupts the files of a log, and checks which damage recovery rejects, which it tolerates, and which scrubbing
-//! finds.
+//! Corrupts the files of a log, and checks which kinds of damage make recovery fail, which are tolerated, and which are
+//! found by scrubbing.
 
 use std::{
     collections::BTreeMap,

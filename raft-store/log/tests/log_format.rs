@@ -1,10 +1,10 @@
-//! Compatibility tests of the log's on-disk format: stored fixtures still open, and the same calls write the same
-//! bytes.
+//! Compatibility tests for the log's on-disk format. They check that the stored fixtures can still be opened, and that
+//! the same calls still write the same bytes.
 //!
-//! `fixtures/log-v3` was written in version 3 of the format. While that version is current, any unintended change of
+//! `fixtures/log-v3` was written in version 3 of the format. While that version is current, any unintended change to
 //! the format fails these tests.
 //!
-//! A new version gets a directory of its own, written by
+//! Each new format version gets its own fixture directory. To create it, run
 //! `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-log --test log_format`.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};

@@ -1,4 +1,4 @@
-//! Deletes, moves and replaces the files of an open log, and checks that nothing acknowledged is lost.
+//! Deletes, moves and replaces the files of an open log, and checks that no acknowledged record is lost.
 
 use std::{
     fs,

@@ -1,5 +1,6 @@
-//! Tests queries that examine more events than one call allows: following their cursors returns every match once, and
-//! terminates. Also tests that long in-memory searches don't block the applying of entries.
+//! Tests queries that need to examine more events than a single call is allowed to. A client that follows the returned
+//! cursors must get every match exactly once, and must eventually reach the end. Also tests that a long in-memory
+//! search doesn't prevent the replica from applying entries.
 
 use std::{ops::Range, pin::pin};
 

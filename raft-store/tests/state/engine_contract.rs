@@ -1,4 +1,4 @@
-//! The contract of the engine interface, tested on every engine.
+//! Tests that both storage engines (RocksDB and in-memory) satisfy the contract of the `Engine` trait.
 
 use std::{path::Path, sync::Arc};
 

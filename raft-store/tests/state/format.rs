@@ -1,7 +1,8 @@
-//! Tests that a stored fixture of the state in format 11 still opens, to catch unintended format changes.
+//! Tests that a stored state fixture, written in format version 11, can still be opened, to catch unintended format
+//! changes.
 //!
 //! To create the fixture for a new format, run
-//! `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, and then update its digest below.
+//! `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, and then update `DIGEST` below.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Tests of a replica's state through its public interface, on both engines.
+//! Tests a replica's state through its public interface, on both storage engines (RocksDB and in-memory).
 
 mod authors;
 mod cursors;

@@ -1,6 +1,7 @@
-//! Property test: random requests against a model that keeps everything in memory and answers queries by scanning it.
+//! Property test: sends random requests to a replica and to a reference model, and compares the responses. The model
+//! keeps all its data in memory, and answers queries with a full scan.
 //!
-//! Flushes, merges, crashes and snapshots happen at random points; none of them may be visible in a response.
+//! Flushes, index merges, crashes and snapshots happen at random points, and must not affect any response.
 
 use bytes::Bytes;
 use jangbu_ledger::*;

@@ -1,5 +1,5 @@
-//! Tests the query for an account's open holds (pending transfers): its results against a reference model, and how much
-//! it reads.
+//! Tests the query for an account's open holds (pending transfers). The tests compare the results with a reference
+//! model, and check how much data the query reads.
 
 use std::{ops::Range, sync::atomic::Ordering};
 

@@ -1,4 +1,4 @@
-//! Tests that each response is consistent as of one log index, despite concurrent flushes, merges and snapshot
+//! Tests that each response is consistent as of one log index, despite concurrent flushes, index merges and snapshot
 //! installations.
 
 use std::sync::{

@@ -1,4 +1,5 @@
-//! Tests the cost of state verifications and queries when they run concurrently or are cancelled.
+//! Tests that cancelled state verifications don't pile up work on the I/O threads, and that a cancelled query doesn't
+//! keep the database open.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,5 @@
-//! Tests disaster recovery from a lost majority, on the data directory of a surviving node.
+//! Tests disaster recovery after a majority of the nodes is lost. The recovery runs on a surviving node's data
+//! directory.
 
 use std::{fs, path::Path};
 

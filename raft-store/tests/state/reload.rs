@@ -1,4 +1,4 @@
-//! Tests that the state that is reloaded after a flush equals the in-memory state, for every kind of entry.
+//! Tests that flushing the state to disk and reloading it reproduces the in-memory state, for every kind of entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Tests the skipping of requests that crash every replica: they are found and marked in a stopped node's log, and then
-//! no replica executes them.
+//! Tests skipping a request that crashes every replica. The request is located in a stopped node's log and marked as
+//! skipped, after which replicas no longer execute it.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Tests the storage of transactions: what each step reads from disk, the cost that it is charged, and the pagination
-//! of results.
+//! Tests the storage of transactions: what each step reads from disk, how that compares with the estimate made before
+//! the step runs, and how results are paginated.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,5 +1,5 @@
 //! Model test: random transaction steps must get the same results from a replica as from a purely in-memory ledger,
-//! across flushes, merges, restarts and snapshots.
+//! across flushes, index merges, restarts and snapshots.
 
 use std::{collections::BTreeSet, future::poll_fn, sync::Arc, task::Poll};
 

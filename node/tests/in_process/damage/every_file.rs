@@ -1,12 +1,13 @@
-//! Applies each kind of damage to each file of a cleanly stopped node, and starts the node from the result.
+//! Applies each kind of damage to each file of a cleanly stopped node, and then starts the node on the damaged files.
 //!
-//! Each case runs on its own copy of the data directory, and listens at addresses that the other two voters don't know.
-//! The node can fetch a snapshot from them, but the leader can't resend an entry or a vote that the node has lost.
+//! Each case starts the node on a separate copy of the data directory, and on addresses that the other two voters don't
+//! know. The node can therefore connect to them to fetch a snapshot, but the leader can't resend an entry or a vote
+//! that the node has lost.
 //!
 //! Every case checks that:
 //! * the outcome is the one that [`Original::expected_outcomes`] lists;
-//! * a node that refuses to start changes no file, and refuses again;
-//! * a node that starts has its term, its whole log and all payments, and never returns wrong data;
+//! * a node that refuses to start doesn't change any file, and also refuses on a second attempt;
+//! * a node that starts still has its term, its whole log and all payments, and never returns wrong data;
 //! * a node that starts ends up with an intact state and an intact snapshot.
 
 use std::{

@@ -1,8 +1,8 @@
 //! The *anchor*: a small file outside the log's directory that records the position up to which the log is durable.
 //!
 //! A log whose tail was lost looks like a valid, shorter log. Recovery detects the loss because such a log ends before
-//! the anchor's position. The file has two slots in separate pages. Updates alternate between the slots, and readers
-//! use the newest valid slot.
+//! the anchor's position. The anchor file has two slots, in separate pages. Updates alternate between the slots, and
+//! readers use the newest valid slot.
 //!
 //! ```text
 //! slot: { magic u32, segment u64, position u64, vote [u8; 24], log_fingerprint u64, checksum u32 },
@@ -10,9 +10,10 @@
 //! ```
 //!
 //! Invariants
-//! * The anchor is never ahead of the synced log, and one slot is durable while the other is written. So a power
-//!   failure can't make an intact log look damaged.
-//! * Opening and closing the log write both slots, so either slot alone protects a closed log.
+//! * The anchor is never ahead of the synced log, and one slot always stays durable while the other is being written. A
+//!   power failure therefore can't make an intact log look damaged.
+//! * Both slots are written when the log is opened and when it is closed. After a clean shutdown, the anchor therefore
+//!   gives the exact end of the log even if one slot is damaged.
 //! * Appends and votes never wait for the anchor, which is updated on a background thread (`Lane::Spare`).
 //!
 //! Not here: comparing the log with its anchor (`recovery.rs`), and the format version (`identity.rs`).

@@ -1,7 +1,7 @@
 //! The in-memory index of the log: maps each entry to its byte position in the log, and to the leader that proposed it.
 //!
-//! The index takes sixteen bytes per entry, plus one item per change of leader. Recovery builds the index by replaying
-//! the log, and the running log keeps it up to date.
+//! The index takes sixteen bytes per entry, plus a small record for each change of leader. Recovery builds the index by
+//! replaying the log, and every later append, truncation or purge updates it.
 //!
 //! Invariants
 //! * The indexed entries are contiguous.

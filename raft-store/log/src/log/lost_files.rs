@@ -1,28 +1,35 @@
-//! Detects that the log's files were deleted, moved or replaced while open, and restores them from the open
+//! Detects log files that were deleted, moved or replaced while open, and restores them by copying from the open file
 //! descriptors.
 //!
-//! Writes to an unlinked file succeed, but are lost when the process exits. So the node periodically checks that each
-//! path still refers to the file that it opened. The *anchor* records the log's durable end (`anchor.rs`), the
-//! *identity* is the data directory's identity file, and a *spare* is a segment file that awaits reuse.
+//! Writes to an unlinked file succeed, but are lost when the process exits. The node therefore checks periodically that
+//! each path still refers to the file that the node has open.
 //!
-//! | lost                                | action                                                |
-//! |-------------------------------------|-------------------------------------------------------|
-//! | an unpurged segment, or the anchor  | copy it back, and pause the writer while that fails   |
-//! | the log's directory or the identity | pause the writer until it returns                     |
-//! | a spare or a purged segment         | none (`segment.rs`)                                   |
+//! In the table below, the *anchor* is the file that records how far the log has been synced (`anchor.rs`). The
+//! *identity file* ties the data directory to its node (`identity.rs`), and a *spare* is a segment file that is waiting
+//! to be reused.
 //!
-//! A truncated segment can't be restored, and neither can an older segment that is unreadable. The log reports such a
-//! segment as lost and continues, so that the node can take a snapshot and purge the segment.
+//! | what is lost                           | action                                                             |
+//! |----------------------------------------|--------------------------------------------------------------------|
+//! | an unpurged segment, or the anchor     | restore it; if that fails, pause the writer until a retry succeeds |
+//! | the log directory or the identity file | pause the writer until the directory or file reappears             |
+//! | a spare or a purged segment            | none, because its contents aren't needed (`segment.rs`)            |
+//!
+//! A segment can't be restored if its file was truncated, or if it is an older segment that can no longer be read
+//! through its descriptor. In both cases, the log reports the segment as lost and keeps running, so that the node can
+//! take a snapshot and purge the segment.
 //!
 //! A paused writer acknowledges nothing. To the rest of the node, it looks like a stalled disk.
 //!
 //! Invariants
-//! * Directories and the identity are never recreated, because the volume may only be unmounted.
-//! * A lost file never stops the store, because the open descriptors may hold the only copy.
+//! * Directories and the identity file are never recreated, because they may still exist on a volume that was
+//!   unmounted.
+//! * A lost file is never a fatal error. Stopping would close the file descriptors, which may be the only remaining way
+//!   to read the data.
 //! * Files are copied on the thread that writes the log, so no record is written during a copy.
-//! * The anchor is restored before the segments, so a restart after an interrupted copy can't accept a shorter log.
+//! * The anchor is restored before the segments, so if the node crashes before all segments are restored, recovery
+//!   detects that the log is incomplete.
 //!
-//! Not here: the files of the state and of snapshots (`raft-store/src/reader/scrub.rs`).
+//! Not here: lost state files and snapshot files (`raft-store/src/reader/scrub.rs`).
 
 use std::{
     io,

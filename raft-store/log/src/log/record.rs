@@ -1,4 +1,4 @@
-//! The format of one log record: a header, a body, zeros up to the next multiple of 32 bytes.
+//! The format of one log record: a header, a body, and zero padding up to the next multiple of 32 bytes.
 //!
 //! ```text
 //!  0 magic u32            4 group u32            8 checksum of the header, u64
@@ -10,16 +10,20 @@
 //! 96 body
 //! ```
 //!
-//! All integers are little-endian, and checksums are SipHash-1-3 with the log's secret key. The *subject* is the log id
-//! or the vote that the record describes. A vote's `index` is 1 if the vote is committed, and 0 otherwise. A subject or
-//! a committed log id with all bits set means "none".
+//! All integers are little-endian. Checksums use SipHash-1-3, keyed with a secret that is unique to the log.
+//!
+//! `position` is the record's byte offset from the beginning of the log. `subject` is the log id or the vote that the
+//! record describes. For a vote, `index` is 1 if the vote is committed, and 0 otherwise. `committed` is the last entry
+//! that was known to be committed when the record was queued. In both `subject` and `committed`, a value with all bits
+//! set means "none".
 //!
 //! Invariants
-//! * A record is valid only where it was written, because its checksum covers its segment, position and group. So stale
-//!   records in a reused file are never mistaken for new records.
-//! * A client can't forge a record, because checksums can't be computed without the key. This matters because client
-//!   data remains in reused files, which recovery searches for headers and bodies.
-//! * `durable` is at most the position up to which the log was known to be synced when this record was written.
+//! * A record is valid only where it was written, because its checksum covers its segment number, position and Raft
+//!   group. Stale records in a reused file are therefore never mistaken for new records.
+//! * A client can't forge a record, because checksums can't be computed without the secret key. This matters because a
+//!   reused file still contains old client data, and recovery scans that data when it looks for valid records.
+//! * `durable` is a position up to which the log had already been synced when this record was written. It may lag
+//!   behind the synced position, but is never ahead of it.
 //! * Every byte is either covered by a checksum or known to be zero.
 
 use std::{fmt, hash::Hasher as _, ops::Range};

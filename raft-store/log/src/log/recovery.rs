@@ -3,45 +3,54 @@
 //! ```text
 //! …06.segment         07.segment                                     08.segment
 //! [header][..][..]    [header][entry][entry][invalid][entry]  zeros  (no header: was being created)
-//!                                           ^ cut off here, unless a later record shows that this was durable
+//!                                           ^ truncate here, unless a later record shows that this was durable
 //! ```
 //!
-//! Any part of the unsynced data may survive a crash. So an invalid record that is followed by valid records can be a
-//! harmless torn tail, none of which was acknowledged. To distinguish that from corruption, each record stores the
-//! position up to which the log was durable when the record was written. If a later record shows that the invalid
-//! record was durable, acknowledged data is lost, and the replica must stop. If the later records are lost too, the
-//! *anchor* reveals the loss: it is a separate file that records the log's durable end (`anchor.rs`).
+//! Any part of the unsynced data may survive a crash. An invalid record can therefore be followed by valid records and
+//! still be part of a harmless *torn tail*: writes that were never synced, and so never acknowledged. To distinguish a
+//! torn tail from corruption, each record stores the position up to which the log was durable when the record was
+//! written. If a later record shows that the invalid record was durable, acknowledged data is lost, and the replica
+//! must stop. If the later records are lost too, recovery detects the loss from the *anchor*, a separate file that
+//! records how far the log has been synced (`anchor.rs`).
 //!
-//! A *position* counts bytes from the beginning of the log's stream, and an *offset* from the beginning of a segment.
+//! A *position* counts bytes from the beginning of the log's stream, and an *offset* counts bytes from the beginning of
+//! a segment. An *older* segment is any segment but the newest. A *fingerprint* identifies the log that a file belongs
+//! to, and must match the fingerprint in the data directory's identity file.
 //!
-//! | found                                                                                  | meaning                                     | action                |
-//! |----------------------------------------------------------------------------------------|---------------------------------------------|-----------------------|
-//! | no segment, in a directory that was never initialized                                  | first start                                 | create the log        |
-//! | no segment, in an initialized directory                                                | the log is lost                             | fail                  |
-//! | an older segment is missing, invalid or unreadable, and is covered                     | its records aren't needed                   | skip it and all older |
-//! | an older segment is missing, invalid or unreadable, and isn't covered                  | damage                                      | fail                  |
-//! | the newest segment is unreadable                                                       | the end of the log is unknown               | fail                  |
-//! | a segment or an anchor with another fingerprint than the identity's                    | copied from another node                    | fail                  |
-//! | a segment header of an unknown version                                                 | written by a later binary                   | fail                  |
-//! | the newest segment, or the first of a new log, has no valid header and nothing durable | crash while the segment was created         | remove it             |
-//! | an invalid record, and one behind it says that it was durable                          | damage                                      | fail                  |
-//! | the valid records end before the anchor                                                | the end of the log is lost                  | fail                  |
-//! | no valid anchor, in an initialized directory                                           | the end of the log is unknown               | fail                  |
-//! | an invalid record otherwise                                                            | the end of the log, or a torn tail          | cut off               |
-//! | a valid record that contradicts those before it                                        | damage                                      | fail                  |
-//! | a second read disagrees on what to remove or cut off                                   | the disk returns wrong data                 | fail                  |
+//! | recovery finds                                                     | meaning                 | action         |
+//! |--------------------------------------------------------------------|-------------------------|----------------|
+//! | no segments, and the directory was never initialized               | first start             | create the log |
+//! | no segments, but the directory was initialized                     | the log was lost        | fail           |
+//! | a missing, invalid or unreadable older segment that is *covered*   | no longer needed        | skip it        |
+//! | a missing, invalid or unreadable older segment that isn't covered  | damage                  | fail           |
+//! | that the newest segment is unreadable                              | log's end is unknown    | fail           |
+//! | a segment or an anchor with the wrong fingerprint                  | another node's file     | fail           |
+//! | a segment header with an unknown format version                    | from a newer binary     | fail           |
+//! | that the newest segment has no valid header and no durable records | crash while creating it | remove it      |
+//! | an invalid record, and a later record shows that it was durable    | damage                  | fail           |
+//! | that the valid records end before the anchor's position            | the tail was lost       | fail           |
+//! | no valid anchor, but the directory was initialized                 | log's end is unknown    | fail           |
+//! | any other invalid record                                           | the end, or a torn tail | truncate       |
+//! | a valid record that contradicts earlier records                    | damage                  | fail           |
+//! | that two reads disagree about what to remove or truncate           | unreliable disk         | fail           |
 //!
-//! A segment is *covered* if every entry before the next segment is purged, truncated or in the node's snapshot. The
-//! next segment's header then has everything else that recovery needs: the vote, and the log id of the preceding entry.
+//! A segment is *covered* if every entry in it and in all earlier segments has been purged, truncated or included in
+//! the node's snapshot. Recovery can skip all of these segments, because the next segment's header contains everything
+//! else that is needed: the vote, and the log id of the preceding entry.
 //!
 //! Invariants
-//! * Either every acknowledged record is recovered, or recovery fails. The exception is corruption of records that a
-//!   crash left beyond the anchor, if no later record survives (decision 0051).
-//! * No file is changed until the whole log is accepted. Skipped segments are kept until the state has loaded.
-//! * Nothing is skipped or cut off unless two reads agree.
-//! * Data is rewritten only if it was verified when it was read.
-//! * Records that were cut off never reappear, because they are overwritten before new records are written there.
-//! * Client data in current or earlier entries can't influence what is recovered (`testing/hostile_bodies.rs`).
+//! * Either every acknowledged record is recovered, or recovery fails. There is one exception (decision 0051). The
+//!   anchor is updated in the background, so after a crash it may not include the last acknowledged records. If those
+//!   records are also corrupted, and no surviving record shows that they were durable, recovery mistakes them for a
+//!   torn tail and discards them.
+//! * No file is changed until the whole log has been checked. Skipped segments aren't removed until the state machine
+//!   has loaded its state.
+//! * Before recovery skips or truncates anything, it reads the data a second time, and both reads must agree.
+//! * Recovery rewrites the valid records that may not be durable yet. It writes only bytes whose checksums it has
+//!   verified, so a faulty read can't corrupt the log.
+//! * Records from a torn tail never reappear, because recovery erases them before any new record is written.
+//! * A client can't influence recovery by crafting the contents of an entry, even if those bytes are left over in a
+//!   reused file (`testing/hostile_bodies.rs`).
 //! * The recovered log is made durable before it is used.
 //! * The cost of recovery is bounded by the size of the unpurged log.
 

@@ -1,6 +1,7 @@
-//! Verifies stored entries in the background, so that damage is found before a peer or a restart needs them.
+//! Verifies stored entries in the background, so that damage is found before the entries are needed for replication or
+//! for a restart.
 //!
-//! Not here: the rate of scrubbing, and the reaction to damage (`node`).
+//! Not here: how fast to scrub, and what to do about damage (`node`).
 
 use super::{EntryOnDisk, Log, read_entry};
 use crate::{

@@ -2,18 +2,19 @@
 //!
 //! ```text
 //! 000000000007.segment   the seventh segment ever created; each record's checksum covers this number
-//! spare-000000000003     a file that awaits reuse: zeros, or an older segment that was purged
+//! spare-000000000003     a file that is waiting to be used: either filled with zeros, or a purged segment
 //! ```
 //!
 //! The suffix isn't `.log`, because clean-up jobs delete such files.
 //!
-//! A segment is never truncated or moved. When all its entries are purged, it becomes a *spare*, which is later reused
-//! as a new segment. A spare's blocks are already allocated, so a sync doesn't wait for the file system's journal.
+//! A segment file is never shortened or moved while it is part of the log. When all its entries have been purged, the
+//! file becomes a *spare*, which is later reused as a new segment. A spare's blocks are already allocated, so a sync
+//! doesn't wait for the file system's journal.
 //!
 //! Invariants
 //! * A segment number is never reused. Checksums cover the number, so the stale records in a reused file are never
 //!   mistaken for new records.
-//! * A file's name is durable before anything is written into the file.
+//! * A file's directory entry is durable before anything is written into the file.
 //! * A file isn't reused while it is being read.
 //! * A missing spare or purged segment is not an error, because its contents aren't needed.
 

@@ -1,6 +1,6 @@
 //! A histogram of the log's sync durations, which are the disk's contribution to write latency.
 //!
-//! The thread that syncs the log updates the histogram without a lock, and the metrics read it.
+//! The thread that syncs the log updates the histogram without a lock, and the metrics exporter reads it.
 //!
 //! Not here: exporting the histogram (`node/src/metrics.rs`).
 

@@ -5,19 +5,21 @@
 //! repeats these steps until the queue is empty:
 //!
 //! ```text
-//! write   everything queued, as one write per segment    (one job on the Log lane)
-//! sync    one fdatasync, then the callbacks in order     (a second job, so the simulator can crash between them)
-//! mark    if the queue is empty: a small, unsynced record with the position up to which the log is durable
+//! write   all queued records, with one write per segment  (one job on the Log lane)
+//! sync    fdatasync once, then run the callbacks in order (a second job, so the simulator can crash between them)
+//! mark    if the queue is empty, write a small record that says how far the log is durable (not synced)
 //! ```
 //!
-//! A single append costs one thread handoff, one write and one sync. The mark lets recovery distinguish corruption of
-//! the newest acknowledged records from a torn tail.
+//! A single append costs one thread handoff, one write and one sync. The *mark* record shows recovery that the
+//! preceding records were synced. If one of them turns out to be invalid, recovery then reports corruption instead of
+//! discarding the record as an incomplete write (a *torn tail*).
 //!
 //! Invariants
-//! * A segment is complete and synced before the next segment is written, so only the last one can have a torn tail.
+//! * A segment is complete and synced before the next segment is written, so only the last segment can have a torn
+//!   tail.
 //! * After the first failure nothing is written, and every waiting callback gets the error.
 //! * While log files are missing, the writer pauses and keeps its records queued (`lost_files.rs`).
-//! * A purged segment is reused only after the purge itself is durable.
+//! * A purged segment is reused only after the record of the purge is durable.
 //!
 //! Not here: backpressure. The queue is bounded by admission control on the leader, and by the replication window on a
 //! follower.

@@ -6,8 +6,9 @@
 //!
 //! Invariants
 //! * Synced data always survives a restart.
-//! * Each unsynced write may independently be kept, torn or lost. Of the unsynced changes of names, only a prefix
-//!   survives, which may be none or all of them.
+//! * Each unsynced write may independently be kept, torn or lost.
+//! * Unsynced directory changes (creating, renaming or removing a file) survive in order: a crash keeps the changes up
+//!   to some point, and loses the rest. It may keep all of them, or none.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,13 +1,16 @@
-//! A scenario in which an attacker tries to forge log records through the bodies of entries. A test and a fuzz target
-//! both run it.
+//! A scenario in which an attacker tries to forge log records by embedding them in entry bodies. A test and a fuzz
+//! target both run it.
 //!
-//! The attacker knows everything except the checksum key. A first run with numbered bodies shows which bytes end up at
-//! which offset of the newest, reused segment, including beyond the end of the log. The second run replaces those bytes
-//! with record headers that have the correct segment and position. It then crashes, and recovers the log.
+//! The attacker knows everything except the checksum key. The scenario runs the same writes twice. The first time, each
+//! piece of each body is numbered, which reveals where the pieces end up in the newest segment. That segment is a
+//! reused file, so old pieces also remain beyond the end of the log. The second time, those pieces are replaced with
+//! forged record headers that have the correct segment number and position. The scenario then simulates a crash, and
+//! recovers the log.
 //!
 //! Invariants
 //! * Recovery succeeds, and returns every acknowledged entry.
-//! * Recovery returns no entry that wasn't appended, and no vote, because none was saved.
+//! * Recovery returns only entries that were really appended. It never returns a vote, because the scenario doesn't
+//!   save one.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 

@@ -1,7 +1,7 @@
-//! A test double for the I/O threads (`blocking.rs`), which runs queued jobs on the test's own thread, and only when
-//! the test asks.
+//! A test double for the I/O threads (`blocking.rs`). It runs queued jobs on the test's own thread, and only when the
+//! test asks.
 //!
-//! So a test controls which writes are queued before a sync and which after it, and its runs are reproducible.
+//! This makes a test reproducible, and lets it control whether a write is queued before or after a sync.
 
 use std::{
     collections::VecDeque,

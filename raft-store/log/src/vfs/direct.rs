@@ -10,8 +10,9 @@
 //! cache.
 //!
 //! Invariants
-//! * One write never uses both methods for the same page, and the file's contents don't depend on the method.
-//! * With either method, nothing is durable before `sync_data`.
+//! * Within one write, each page goes either through direct I/O or through the page cache, never both. The file's
+//!   contents are the same either way.
+//! * Even with direct I/O, data isn't durable until `sync_data` returns.
 //!
 //! Not here: when to write, and when to sync (`log/writer.rs`).
 
