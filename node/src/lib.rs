@@ -7,8 +7,8 @@
 //! ```
 //!
 //! * `api`: gRPC for clients and operators. `peers`: RPC between nodes.
-//! * `service`: the client operations. `limits`: which calls are admitted.
-//! * `group`: one Raft group: writes, reads, leadership, membership, snapshots, expiry, administration.
+//! * `service`: the client operations. `limits`: admission control.
+//! * `group`: a Raft group, with its writes, reads, leadership, membership, snapshots, expiry and administration.
 //!
 //! [`run`] runs a node from startup to shutdown. It depends only on an [`Environment`], so the simulator runs the same
 //! code.

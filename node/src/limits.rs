@@ -1,6 +1,7 @@
 //! Admission control: decides which calls this node accepts, and refuses the others before they have any effect.
 //!
-//! A *tenant* is a caller that was granted only some ledgers.
+//! A *tenant* is a caller whose access is restricted to specific ledgers. A *read slot* is a permit for one read in
+//! progress.
 //!
 //! [`admission::Admission`] takes a call through these stages, in this order:
 //!
@@ -9,7 +10,7 @@
 //!   1 concurrency.rs       Can the node serve one more call within its latency target?
 //!   2 write_capacity.rs    Does the write queue have room for this priority?
 //!   3 write_capacity.rs    Are the request's disk lookups within the tenant's limit?
-//!   4 group/quotas.rs      Which accounts and transfers fit into the quotas and the disk space?
+//!   4 group/quotas.rs      Which of the accounts and transfers fit within the quotas and the free disk space?
 //!
 //! a read: run_read
 //!   1 concurrency.rs       Can the node serve one more call within its latency target?
@@ -18,7 +19,8 @@
 //!   4 tenant_reads.rs      If the query may read the disk, wait in the tenant's queue.
 //! ```
 //!
-//! Long polls and verifications are long-running, so `per_identity.rs` and `verifications.rs` limit their number.
+//! Long polls and requests to verify the replica's state stay open for a long time, so `per_identity.rs` and
+//! `verifications.rs` limit how many can be open at once.
 //!
 //! Invariants
 //! * A refused call has no effect.

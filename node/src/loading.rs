@@ -1,4 +1,4 @@
-//! Writes log messages while a node loads its state, which happens at startup and after it has received a snapshot.
+//! Logs messages while a node loads its state. A node does that at startup and after it has received a snapshot.
 //!
 //! Loading takes time in proportion to the number of accounts. It has no timeout, because a restart would only start
 //! the load again. Instead, a periodic warning lets an operator notice a load that hangs.

@@ -1,12 +1,13 @@
 //! *Log time*: the clock with which a leader timestamps log entries, and by which pending transfers expire.
 //!
 //! Log time is the last wall-clock time that a majority of the nodes confirmed (`clock_skew.rs`), plus the monotonic
-//! time since then. So if a wall clock is stepped, log time follows only once a majority confirms the new time, and no
-//! write waits for that. Each node keeps its own log time, and continues from the timestamps of earlier leaders.
+//! time since then. If a wall clock is stepped, log time doesn't follow until a majority confirms the new time. Writes
+//! don't wait for that confirmation. Each node keeps its own log time, and continues from the timestamps of earlier
+//! leaders.
 //!
-//! Log time can be ahead if a majority's clocks were wrong and were then corrected. It is then slewed: it runs 10%
-//! slower until the wall clocks have caught up. Pending transfers last about 10% longer meanwhile, whereas stopping the
-//! clock would keep them from expiring at all.
+//! Log time can be ahead of real time if a majority's clocks were wrong and were then corrected. It is then slewed: it
+//! runs 10% slower until the wall clocks have caught up. Pending transfers last about 10% longer meanwhile, whereas
+//! stopping the clock would keep them from expiring at all.
 //!
 //! Invariants
 //! * Log time is never earlier than an applied entry's timestamp, and advances from there at no less than 90% of the

@@ -9,14 +9,14 @@
 //! /readyz/stale       200 if this node can serve stale reads with a known staleness, even without a quorum
 //! ```
 //!
-//! This port opens before the node loads its state. Until the node serves, `/livez` answers 200, and every other path
-//! answers 503 with "it is loading its state".
+//! This port opens before the node loads its state. Until the node has started, `/livez` answers 200, and every other
+//! path answers 503 with "it is loading its state".
 //!
 //! Invariants
 //! * Liveness never waits for the state to load, because a restart would only start the load again.
 //! * Liveness never depends on other nodes, because restarting nodes after a loss of quorum makes the outage worse.
-//! * Callers aren't authenticated, so connections are limited in number and duration. At the limit, a new connection
-//!   replaces an old one (`config.rs`).
+//! * Callers aren't authenticated, so connections are limited in number and duration. At the limit, the node closes an
+//!   old connection to make room for a new one (`config.rs`).
 
 use std::{
     fmt::Display,

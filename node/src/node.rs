@@ -5,7 +5,8 @@
 //! stop ─► report not ready ─► transfer the leadership ─► close client port, finish calls ─► stop tasks, Raft, store
 //! ```
 //!
-//! Clients are served until the leadership has moved: their requests are forwarded to the new leader.
+//! A stopping leader keeps serving clients while it transfers leadership, and forwards their requests to the new
+//! leader.
 //!
 //! To replace a damaged state, a node stops and starts again within the same process (`repair.rs`). Only the monitoring
 //! port stays open meanwhile.
@@ -19,8 +20,8 @@
 //! * The node starts an election only when all its ports are open.
 //! * When Raft or the store fails, [`Node::serve`] immediately closes all ports and returns the cause. A node that
 //!   accepts connections but can't commit is worse than a node that is down.
-//! * While data files are missing, the node neither exits nor reopens its store, because its open descriptors may hold
-//!   the only copy.
+//! * If lost or damaged data forces the node to exit or to reopen its store, it waits as long as any log files are
+//!   missing from the directory. Its open file descriptors may be the only remaining way to reach those files.
 //!
 //! Not here: signals and files (`main.rs`).
 

@@ -1,4 +1,4 @@
-//! Authenticates callers by the JSON Web Tokens (JWTs) of OpenID Connect providers.
+//! Authenticates callers with JSON Web Tokens (JWTs) issued by OpenID Connect providers.
 //!
 //! ```text
 //! token ─► cache ─ miss ─► the connection's limit ─► signature and claims ─► rules ─► Grant
@@ -6,12 +6,14 @@
 //!
 //! Invariants
 //! * The node never contacts a provider. It reads each provider's keys from a file.
-//! * A token stops working when it expires or its key is removed from the file, even if the token is cached or has
-//!   opened a stream.
-//! * Invalid tokens count only against their own connection's limit on refused tokens, and are never cached.
-//! * The cache holds only hashes of tokens, and no error message or log record contains a token.
+//! * A token stops working when it expires or its key is removed from the file, even if the token is cached or was used
+//!   to open a stream.
+//! * Invalid tokens are rate-limited per connection, so forged tokens can't lock out callers on other connections. They
+//!   are never cached.
+//! * The cache holds only hashes of tokens, and tokens never appear in error messages or logs.
 //!
-//! Not here: the format and the signature (`lib/jwt`), the reasons (`docs/internals/decisions/0044-oidc.md`).
+//! Not here: parsing tokens and checking signatures (`lib/jwt`), the rationale
+//! (`docs/internals/decisions/0044-oidc.md`).
 
 mod key_file;
 mod rules;

@@ -1,10 +1,10 @@
-//! The table of the ledger's operations: the gRPC method, HTTP routes, roles and metric name of each.
+//! Lists the ledger's operations, each with its gRPC method, HTTP routes, required roles and metric name.
 //!
 //! Invariants
 //! * An operation requires the same roles on both protocols.
-//! * A method of `jangbu.v1.Ledger` that isn't in [`OPERATIONS`] is refused to every authenticated caller.
+//! * If a method of `jangbu.v1.Ledger` isn't in [`OPERATIONS`], no authenticated caller may call it.
 //!
-//! Not here: what the operations do (`service.rs`), the roles of an operator's calls (`authorization.rs`).
+//! Not here: what the operations do (`service.rs`), the roles required for operator calls (`authorization.rs`).
 
 use jangbu_proto::identity::{Role, Roles};
 

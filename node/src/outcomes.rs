@@ -7,16 +7,16 @@
 //! handshake ─ rejected ─┐
 //! credential ─ rejected ┴─► lockouts       writers whose calls are all rejected
 //! accepted call ──────────► certificates   client certificates that expire soon
-//! finished write ─────────► writes         the failed share of the recent writes
+//! finished write ─────────► writes         the fraction of recent writes that failed
 //! ```
 //!
 //! Invariants
-//! * Each write request of an authenticated caller is counted once, even if it is cancelled or can't be decoded.
-//! * Calls that an operator has stopped, by a suspension or a revocation, count neither as failed writes nor as a
-//!   lockout.
+//! * Each write request from an authenticated caller is counted once, even if it is cancelled or can't be decoded.
+//! * If a call fails because an operator has suspended it or revoked its token, the call doesn't count as a failed
+//!   write or towards a lockout.
 //! * Nothing here affects readiness, or the handling of a call.
 //!
-//! Not here: the evaluation for the whole cluster (`ops/cluster/src/outages.rs`, `ops/deploy/prometheus`).
+//! Not here: evaluating the outcomes across the cluster (`ops/cluster/src/outages.rs`, `ops/deploy/prometheus`).
 
 mod certificates;
 mod lockouts;

@@ -3,10 +3,10 @@
 //! ```text
 //! network                      implements openraft's network traits
 //! append, heartbeat            send entries and heartbeats
-//! snapshot_sender, _receiver   transfer snapshots to a replica that is too far behind for the log
+//! snapshot_sender, _receiver   transfer snapshots to a replica that is too far behind to catch up from the log
 //! envelope                     checks the identities of both ends of each call
 //! convert, errors              convert between openraft's types and messages, and map errors
-//! link_health                  extends timeouts on a slow link, and tracks calls that a leader fails to serve
+//! link_health                  extends timeouts on a slow link, and tracks failed calls to the leader
 //! lost_entries                 detects a follower whose disk was rolled back
 //! read_replica                 validates the responses of a read replica, which isn't trusted
 //! newcomers                    decides whether an unknown caller may be a new member
@@ -19,10 +19,10 @@
 //!
 //! Invariants
 //! * With TLS, the node at the other end has proved that it is the intended node.
-//! * A connection always uses the peer's address from the newest membership, even if a task has held it for a long
-//!   time.
-//! * An address that an operator has supplied for a member takes precedence, until that member's address in the
-//!   membership changes.
+//! * A connection always uses the peer's address from the newest membership, even if a task obtained the connection
+//!   before the address changed.
+//! * The exception is an address that an operator has supplied for a member. It takes precedence until that member's
+//!   address in the membership changes.
 //!
 //! Not here: the services that peers call (`api/peer.rs`), HTTP/2, keepalives and reconnecting (`transport`).
 

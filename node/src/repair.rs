@@ -1,17 +1,18 @@
 //! Repairs a corrupt state from this node's own snapshot, or else from the snapshot of a voter.
 //!
-//! The repair only prepares a replacement, which the store installs the next time that it is loaded. The repair doesn't
-//! need Raft to be running, so it works in both of these situations:
+//! The repair only prepares a replacement state, which the store installs the next time that it is loaded. The repair
+//! doesn't need Raft to be running, so it works in both of these situations:
 //!
 //! * The state is still usable. The node keeps voting and applying entries. It reopens its store when the replacement
-//!   is ready and the other voters have a quorum without it (`repair/departure.rs`).
-//! * The state can't be loaded, or an entry needs a damaged value. The node repairs the state before it starts Raft.
+//!   is ready and the other voters can form a quorum without it (`repair/departure.rs`).
+//! * The state can't be loaded, or an entry can't be applied because it reads a damaged value. The node repairs the
+//!   state before it starts Raft.
 //!
 //! Invariants
 //! * A voter's snapshot is used only if a majority confirms that voter's state digest (`repair/confirmation.rs`).
 //! * If no snapshot qualifies, nothing changes, and the repair is retried.
-//! * A state that was marked as damaged after a read error is kept if it proves to be intact. That doesn't count as a
-//!   repair.
+//! * A read error can be transient. If the state was marked as damaged after such an error but proves to be intact, the
+//!   node keeps it. That doesn't count towards the limit on recent repairs.
 //!
 //! Not here: finding damage (`group/scrubber.rs`), reopening the node (`node.rs`), the files and the log
 //! (`raft-store/src/snapshot/repair.rs`).

@@ -4,11 +4,12 @@
 //! The gRPC and HTTP layers (`api`) authenticate the caller, decode the request and encode the response.
 //!
 //! Invariants
-//! * A caller can't change a ledger that it wasn't granted, and that ledger's records appear not to exist.
+//! * A caller can change only the ledgers to which it has access. Records in other ledgers appear not to exist.
 //! * Each account or transfer in a write must be allowed by one of the caller's roles, on every protocol.
-//! * A write is queued only if its credential is still valid after its body has arrived and it was admitted.
+//! * A write is queued only if the caller's credential is still valid after the request has been fully received and
+//!   admitted.
 //! * Once a write is executed, the only error that it can return is "outcome unknown".
-//! * A read returns its result only if its credential is still valid after the state was read.
+//! * A read returns its result only if the caller's credential is still valid after the state has been read.
 //!
 //! Not here: what a caller may do (`authorization.rs`), which calls are admitted (`limits.rs`), the accounting rules
 //! (`ledger`).

@@ -1,9 +1,9 @@
-//! Notifies the service manager of this process's state: systemd's protocol, `sd_notify(3)`.
+//! Notifies the service manager of this process's state, using systemd's protocol, `sd_notify(3)`.
 //!
 //! ```text
 //! READY=1       the state is loaded and the ports are open; only now does the manager start its watchdog
-//! WATCHDOG=1    twice in each interval of the unit's WatchdogSec, while the Raft core responds
-//! STOPPING=1    the process was told to stop, and drains
+//! WATCHDOG=1    sent twice per WatchdogSec interval, as long as the Raft core responds
+//! STOPPING=1    the process was told to stop, and is draining
 //! ```
 //!
 //! Each notification is one datagram to the socket in NOTIFY_SOCKET. If that variable isn't set, nothing is sent.

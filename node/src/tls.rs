@@ -11,7 +11,7 @@
 //! * A node with an expired certificate does start, and reports the problem. That is harmless, because no peer or
 //!   client accepts the certificate. The node recovers as soon as the files are replaced or the machine's clock is
 //!   corrected.
-//! * New files apply to new connections. The removal of a CA also applies to open connections.
+//! * Reloaded files apply only to new connections, except that removing a CA also affects open connections.
 //! * New files that can't be used, or that clients or peers would refuse, are ignored, and the old files stay in use
 //!   (`lib/transport/src/tls/credentials.rs`).
 //!

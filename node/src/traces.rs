@@ -8,14 +8,15 @@
 //! ```
 //!
 //! Invariants
-//! * With tracing off, the overhead per call is one check of an `Option`. With tracing on, spans cover a call and its
-//!   part of a log entry, never an individual transfer.
-//! * No task waits for the collector. Finished spans enter a bounded queue, which a separate thread drains. Spans are
-//!   dropped when the queue is full.
-//! * A span contains methods, sizes, log indexes and status codes, but no account, amount, transfer id or caller.
-//! * No behaviour depends on tracing, and simulations run without it.
+//! * With tracing off, the overhead per call is one check of an `Option`. With tracing on, spans cover a whole call as
+//!   it passes through the write path, never an individual transfer.
+//! * Tasks never wait for the collector. Finished spans enter a bounded queue, which a separate thread drains. Spans
+//!   are dropped when the queue is full.
+//! * A span contains methods, sizes, log indexes and status codes, but never an account, an amount, a transfer id or
+//!   the caller's identity.
+//! * Tracing doesn't affect the node's behaviour, and simulations run without it.
 //!
-//! Not here: the phases of a write (`group/write/trace.rs`), what is measured of all calls (`metrics.rs`).
+//! Not here: the phases of a write (`group/write/trace.rs`), the metrics that cover all calls (`metrics.rs`).
 
 use std::{
     sync::Arc,

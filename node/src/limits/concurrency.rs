@@ -1,8 +1,8 @@
-//! An adaptive concurrency limit for clients' calls, which admits only as much work as can meet a latency target.
+//! An adaptive concurrency limit for client calls. It admits only as much work as can meet a latency target.
 //!
-//! By Little's law, work in progress = throughput × latency. So the limit decreases while responses take longer than
-//! the target, and increases while they are faster. It adapts to the machine, the mix of calls and other processes on
-//! the machine, and needs no configuration.
+//! By Little's law, work in progress = throughput × latency. The limit therefore decreases while responses take longer
+//! than the target, and increases while they are faster. It adapts to the machine, the mix of calls and other processes
+//! on the machine, and needs no configuration.
 //!
 //! A call can be refused at two points. The first is much cheaper:
 //!
@@ -11,22 +11,26 @@
 //!            └► a refusal is cheap                  └► a refusal costs a third as much as serving the call
 //! ```
 //!
-//! Hundreds of calls are read from the network together, long before the first of them starts. So the first check
-//! *reserves* capacity. Otherwise all these calls would pass it, and be refused at the more expensive point. The same
-//! measurements throttle connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new connections
-//! ([`ConcurrencyLimit::admit_connection`]).
+//! Hundreds of calls are read from the network together, long before the first of them starts. The first check
+//! therefore *reserves* capacity for each call. Otherwise they would all pass that check, only to be refused at the
+//! more expensive one.
 //!
-//! If there is no capacity, a batch or an HTTP/1.1 call waits briefly (`waiting`). Other calls are refused immediately.
+//! Under overload, the node also pauses reading from a connection after refusing one of its calls
+//! ([`ConcurrencyLimit::pause`]), and throttles new connections ([`ConcurrencyLimit::admit_connection`]).
+//!
+//! If there is no capacity, batches (calls with many events or ids) and HTTP/1.1 calls wait briefly (`waiting.rs`).
+//! Other calls are refused immediately.
 //!
 //! Terms
 //! * A call is *admitted* once it has a reservation or has started. It has *started* once it has reached the service.
-//! * *Work* is counted in the units of `Demand`. A *tick* is the interval after which the limit is adjusted.
+//! * *Work* is the estimated cost of a call (see `Demand`). A *tick* is the interval between adjustments of the limit.
 //!
 //! Invariants
-//! * Some work of each class of calls is always admitted, however many calls arrive (`shares`).
-//! * The limit doesn't decrease while no write completes, as without a leader or with a stalled disk. The backlog
-//!   afterwards may lower it briefly.
-//! * The latency that a write has without load, because of distance or slow disks, doesn't lower the limit.
+//! * Every class of calls, such as imports or reads, gets some capacity, however many calls arrive (`shares.rs`).
+//! * The limit doesn't decrease while writes are completely stalled, for example because there is no leader or the disk
+//!   hangs. When writes resume, the backlog may lower the limit briefly.
+//! * Distant peers and slow disks don't lower the limit, because the latency target allows for the time that a write
+//!   takes on an idle cluster.
 //!
 //! Not here: decoding the raw frames (`api/early_refusal.rs`), and the limit on the memory of queued writes
 //! (`limits/write_capacity.rs`). The rationale is in docs/internals/decisions/0021-overload.md.

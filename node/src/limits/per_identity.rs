@@ -1,6 +1,6 @@
 //! Limits how many long-running calls of one kind, such as long polls, each identity may have open on this node.
 //!
-//! Not here: an identity's calls per second (`authorization.rs`), the load of the whole node (`limits/concurrency.rs`).
+//! Not here: per-identity rate limits (`authorization.rs`), the node-wide limit (`limits/concurrency.rs`).
 
 use std::{
     collections::BTreeMap,

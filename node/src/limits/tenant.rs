@@ -1,4 +1,5 @@
-//! Tenants: callers that were granted only some ledgers. Each has limits of its own, so that it can't starve others.
+//! Tenants: callers whose access is restricted to specific ledgers. Each tenant has its own limits, so that it can't
+//! starve other callers.
 
 /// A tenant, identified by the first ledger that it was granted. Callers with the same first ledger are one tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,15 +1,17 @@
 //! Limits each tenant's concurrent disk queries, so that no tenant can monopolize the threads that read the disk. A
-//! *tenant* is a caller that was granted only some ledgers.
+//! *tenant* is a caller whose access is restricted to specific ledgers.
 //!
-//! A query's cost isn't known in advance: a filter that matches nothing can examine thousands of events. So the limit
-//! is on the number of running queries, and further queries wait in FIFO order. A waiting query still occupies one of
-//! the node's `limits.reads_max` read slots, so a tenant may use only nine tenths of those slots. Callers with access
-//! to all ledgers share one queue with a higher limit.
+//! A query's cost isn't known in advance: a filter that matches nothing can examine thousands of events. The limit
+//! therefore applies to the number of running queries, and further queries wait in a FIFO queue for each tenant.
+//! Callers with access to all ledgers share one queue with a higher limit.
+//!
+//! A waiting query still counts towards the node's limit on concurrent reads (`limits.reads_max`). To leave room for
+//! other callers, a tenant may use only 90% of that limit.
 //!
 //! The queues also bound memory. A query keeps its partial results while it waits for a read thread, and the memory
 //! that those threads allocate isn't charged to any connection.
 //!
-//! Not here: a tenant's writes (`limits/write_capacity.rs`), the load of the whole node (`limits/concurrency.rs`).
+//! Not here: a tenant's writes (`limits/write_capacity.rs`), the node-wide limit (`limits/concurrency.rs`).
 
 use std::{
     collections::BTreeMap,

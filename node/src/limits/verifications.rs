@@ -1,9 +1,11 @@
 //! Rate-limits requests to verify the replica's state.
 //!
-//! No log entry is applied while a verification reads the accounts and the unflushed change events. So verifications
-//! are rate-limited by their size, and only a few may be open simultaneously. All tenants (callers with only some
-//! ledgers) share one budget, and callers with all ledgers share another, so that tenants can't prevent an operator
-//! from verifying.
+//! The node can't apply log entries while a verification reads the accounts and the unflushed change events.
+//! Verifications are therefore spaced out in proportion to the number of records that they read, and only a few may be
+//! open at once.
+//!
+//! All tenants (callers restricted to specific ledgers) share one budget, and unrestricted callers share another, so
+//! that tenants can't prevent an operator from running a verification.
 //!
 //! Not here: running a verification (`group/verification.rs`).
 

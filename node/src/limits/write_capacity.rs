@@ -2,14 +2,15 @@
 //!
 //! The limit is in bytes. Each request counts as at least 12 KiB, which also limits the number of requests.
 //!
-//! Imports may use half of the capacity, and new payments nine tenths. The rest is reserved for posts and voids of
+//! Imports may use half of the capacity, and new payments may use 90%. The rest is reserved for posts and voids of
 //! pending transfers, which have the highest priority because they release held money.
 //!
-//! Calls that are waiting for the concurrency limit count too. They may use only half of their priority's share, so
-//! that they can't crowd out calls that don't need to wait.
+//! Calls that are waiting for the concurrency limit also count towards the queue's size. A call may wait only if the
+//! queue is less than half as full as its priority allows, so that waiting calls can't crowd out the others.
 //!
-//! Each tenant (a caller with only some ledgers) also has a limit on its disk lookups. A full request of already stored
-//! ids occupies every replica for a third of a second, so a stream of such requests would starve all other ledgers.
+//! Each tenant (a caller restricted to specific ledgers) also has a rate limit on the disk lookups that its writes
+//! cause. If all the ids in a maximum-size request are already on disk, looking them up keeps every replica busy for a
+//! third of a second. A stream of such requests would starve all other ledgers.
 //!
 //! Invariants
 //! * A refused write has no effect. It gets `RESOURCE_EXHAUSTED` and a retry delay.

@@ -1,5 +1,4 @@
-//! The metrics of client outcomes: whether clients' writes succeed, and whether clients can authenticate
-//! (`outcomes.rs`).
+//! Defines the metrics that show whether clients can authenticate, and whether their writes succeed (`outcomes.rs`).
 
 use jangbu_proto::cluster::v1;
 use jangbu_transport::HandshakeFault;

@@ -1,10 +1,11 @@
 //! Maps a verified OIDC token to a *grant* (a name, roles and ledgers), using the rules configured for its provider.
 //!
-//! A grant gives all of its roles on all of its ledgers. So several matching rules are combined only if the combination
-//! grants nothing beyond those rules. Otherwise only the first matching rule applies.
+//! Every role in a grant applies to every ledger in it, so merging rules could grant too much. For example, merging
+//! "read ledger 1" with "write ledger 2" would allow writes to ledger 1. If several rules match, they are therefore
+//! merged only if the result grants nothing extra. Otherwise only the first matching rule applies.
 //!
 //! Invariants
-//! * A grant never has a role on a ledger unless a single matching rule gives that role on that ledger.
+//! * A grant gives a role on a ledger only if at least one matching rule gives that role on that ledger.
 //! * A caller's name is printable ASCII, so that it is safe in a header, a log line and the audit trail. Two subjects
 //!   never have the same name.
 

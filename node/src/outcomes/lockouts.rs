@@ -1,8 +1,9 @@
-//! Detects *lockouts*: writing clients whose calls are all rejected, for example because their certificate has expired.
+//! Detects *lockouts*: cases in which a client that normally writes has all its calls rejected, for example because its
+//! certificate has expired.
 //!
-//! A lockout ends with the client's next accepted call to this node, or its next write through any node. The name in a
-//! rejected certificate or JWT is unverified, so anyone can cause a false lockout for a name, but not while the real
-//! client is writing.
+//! A lockout ends when this node accepts a call from the client, or when the client writes through any node. The name
+//! in a rejected certificate or JWT is unverified, so anyone can trigger a false lockout report by using a client's
+//! name. That doesn't work while the real client is writing, because each write ends the lockout.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Replicates log entries to one peer over a stream, with a timeout on progress.
+//! Replicates log entries to one peer over a stream, which times out if it stops making progress.
 //!
 //! A stream may be idle for hours, so the call has no deadline. Instead, each request must get its response in time, or
 //! the stream and its connection are dropped. Otherwise a dead connection could go unnoticed for 15 minutes. If much

@@ -1,4 +1,5 @@
-//! Converts openraft's types to messages and back. An incomplete message is refused with the missing field's name.
+//! Converts openraft's types to messages and back. An incomplete message is refused with an error that names the
+//! missing field.
 
 use jangbu_proto::{Malformed, cluster::v1 as wire};
 use jangbu_raft_store::{LogId, TypeConfig, Vote, type_config::log_id};

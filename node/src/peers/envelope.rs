@@ -1,35 +1,36 @@
 //! Verifies the identity of both nodes, and their cluster, on every call between nodes.
 //!
-//! A replica that accepts a vote or an entry from the wrong node can lose acknowledged transfers. So each call has an
-//! *envelope*, which contains the cluster id, both node ids, and both *incarnations* (random ids of the data
+//! A replica that accepts a vote or an entry from the wrong node can lose acknowledged transfers. Each call therefore
+//! has an *envelope* with the cluster id, both node ids, and both *incarnations* (random ids of the data
 //! directories). The check catches operator mistakes and reports their cause: a wiped directory, an address that was
 //! reassigned to another cluster, or a copied configuration.
 //!
-//! A certificate stays valid after its node is removed, and its holder can put anything into the envelope. So access
-//! depends on the membership status of the caller's node id:
+//! A certificate stays valid after its node is removed, and its holder can put anything into the envelope. Access
+//! therefore depends on the caller's membership status, as this node knows it:
 //!
 //! ```text
-//! the caller is                                           Raft's calls, Digests, Identify    all others
-//! in the newest membership here                           served                             served
-//! the leader that this node follows, joining or leaving   served                             refused
+//! the caller is                                           Raft RPCs, Digests, Identify       other RPCs
+//! in the newest membership                                served                             served
+//! this node's leader, but not in that membership          served                             refused
 //! removed by an entry that isn't committed yet            served                             refused
 //! removed                                                 refused                            refused
 //! unknown, and this node may have missed a membership     served (`newcomers.rs`)            refused
 //! unknown otherwise                                       refused                            refused
 //! ```
 //!
-//! `Condition` counts among Raft's calls.
+//! In this table, the Raft RPCs include `Condition`, with which the leader polls each voter's progress and health.
 //!
-//! A read replica is served only while it is in the newest membership here, and only a few calls
-//! (`api/authentication.rs`).
+//! A read replica may call only a few RPCs (`api/authentication.rs`), and only while it is in this node's newest
+//! membership.
 //!
 //! Invariants
-//! * A caller is checked for each message of a stream.
-//! * With TLS, the caller has proved to be the node that it names (`api/authentication.rs`).
-//! * After a disaster recovery, a node that refuses an outsider includes the ids of the clusters that its own replaced.
-//! * A new node joins a cluster only if that cluster's call is addressed to the node's exact incarnation.
-//! * A node whose directory was wiped is refused under its old id, and exits with that reason. It has lost its vote, so
-//!   it could otherwise help to elect two leaders in one term.
+//! * On a stream, the caller is checked again for every message.
+//! * With TLS, the caller has proved that it is the node named in the envelope (`api/authentication.rs`).
+//! * If a disaster recovery created this cluster, the error sent to a non-member lists the ids of the clusters that
+//!   this one superseded. A node from one of those clusters then knows that it must stop.
+//! * A new node joins a cluster only when it receives a call from that cluster that names its current incarnation.
+//! * A node whose directory was wiped can't rejoin under its old id, and exits with an error that says so. It has
+//!   forgotten how it voted, so it could otherwise vote twice and help to elect two leaders in one term.
 //!
 //! Not here: who may become a member (`group/membership.rs`).
 

@@ -3,8 +3,9 @@
 //! openraft requests a new stream for each heartbeat, and every ReadIndex round sends a heartbeat. Reusing one stream
 //! is several times cheaper for both nodes than a gRPC call per heartbeat.
 //!
-//! A peer gets no further heartbeat until it has responded, or until a timeout that is longer than the leader's lease.
-//! So a leader that can send but not receive doesn't prevent its followers from electing another leader.
+//! The leader doesn't send the next heartbeat until the peer has responded or a timeout has expired. That timeout is
+//! longer than the leader's lease (the time after a heartbeat during which a follower refuses to vote). If the leader
+//! can send but not receive, the lease therefore expires, and the followers can elect another leader.
 //!
 //! Invariants
 //! * A response always belongs to the latest heartbeat, never to an earlier one. Linearizable reads rely on that.

@@ -8,14 +8,16 @@
 //! leader                        records 9                       detects the conflict ──► reports it on each stream
 //! ```
 //!
-//! The leader does the check, because only the leader knows whether an acknowledgement preceded a request. A detected
-//! loss remains a fact, so a delayed or repeated report can't stop a healthy node.
+//! The leader does the check, because only the leader knows whether an acknowledgement preceded a request. It then
+//! reports the loss to the follower, which stops. A follower that has lost entries can never be trusted again, so the
+//! report is still correct if it arrives late or twice.
 //!
 //! Invariants
-//! * A conflict proves a loss only if this leader had received the acknowledgement before it opened the stream on which
-//!   the conflict was reported.
+//! * A conflict (a response that says that the follower is missing an entry) proves a loss only if this leader had
+//!   received the acknowledgement before it opened the stream on which the conflict was reported.
 //! * Acknowledgements to an earlier leader prove nothing, because a later leader may have replaced those entries.
-//! * A follower that installs a snapshot may first drop the entries before it, so their absence proves nothing either.
+//! * A follower that installs a snapshot may first drop the entries that the snapshot covers, so their absence proves
+//!   nothing either.
 //!
 //! Not here: how the follower stops (`api/peer.rs`), and what can't be detected
 //! (docs/internals/decisions/0007-identity.md).

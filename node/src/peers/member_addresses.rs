@@ -1,13 +1,14 @@
 //! Resolves the members' host names in advance, and tells the peer port which IP addresses belong to members.
 //!
-//! The transport caches the addresses, so a failover needs no DNS server, even for a peer that was never called.
+//! The transport caches the addresses, so a failover doesn't depend on DNS, even if this node has never called the new
+//! leader.
 //!
 //! When the peer port has too many unauthenticated connections, it first closes those from unknown addresses. A node
 //! that has just started hasn't seen any member authenticate. Without the resolved addresses, a connection flood could
 //! therefore keep it out of its cluster.
 //!
 //! Invariants
-//! * A member's address grants no other privilege: every connection must still authenticate.
+//! * Connecting from a member's address doesn't grant any other privilege: every connection must still authenticate.
 //!
 //! Not here: which connection is closed (`lib/transport/src/connection_limit.rs`).
 

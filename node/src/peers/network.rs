@@ -2,8 +2,10 @@
 //!
 //! Invariants
 //! * Every call has a deadline, and a stream that makes no progress is dropped together with its connection.
-//! * Late responses to votes and heartbeats count. openraft's own time limits are too short for a slow disk.
-//! * A peer that refuses this node's envelope is `Unreachable` for openraft, which then waits before it retries.
+//! * A response to a vote request or a heartbeat is accepted even after openraft's own timeout, which is too short for
+//!   a peer with a slow disk.
+//! * If a peer rejects this node's identity (`envelope.rs`), the peer is reported as `Unreachable`, so that openraft
+//!   waits before it retries.
 //!
 //! Not here: the receiving side (`api/peer.rs`).
 

@@ -1,17 +1,16 @@
 //! Decides whether to accept calls from an unknown node, which may have joined the cluster while this node was offline.
 //!
 //! Such a new member may be the leader by now, and then only its calls can bring this node up to date. But a valid
-//! certificate doesn't prove membership. So this node first refuses an unknown caller, and then asks the voters that it
-//! knows for their newest membership:
+//! certificate doesn't prove membership. This node therefore refuses an unknown caller at first, and asks the known
+//! voters for their newest membership:
 //!
-//! ```text
-//! a quorum has this node's membership   no newer one is committed       unknown callers are still refused
-//! otherwise                             this node may have missed one   their retries are accepted, for Raft RPCs only
-//! ```
+//! * If a quorum reports the same membership as this node, a newer one can't have been committed. This node keeps
+//!   refusing unknown callers.
+//! * Otherwise, this node may have missed a membership change. It accepts the caller's retries, but only for Raft RPCs.
 //!
 //! Invariants
-//! * A node whose membership a quorum confirms accepts no unknown caller.
-//! * No call waits for the voters' responses, and callers can't trigger more than one poll per `PAUSE`.
+//! * If a quorum confirms that this node's membership is the newest, this node refuses all unknown callers.
+//! * Calls never wait for the voters' responses, and callers can't trigger more than one poll per `PAUSE`.
 //!
 //! Not here: which calls count as Raft RPCs, and the handling of removed nodes (`envelope.rs`).
 

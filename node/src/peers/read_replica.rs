@@ -6,8 +6,8 @@
 //! Invariants
 //! * A read replica can only accept a request, or report that it is missing the request's preceding entry. It can't
 //!   retract an acknowledgement.
-//! * Ignoring a read replica's vote is safe, because it is in no quorum. A deposed leader learns of its successor from
-//!   the voters.
+//! * Ignoring a read replica's vote is safe, because a read replica is never part of a quorum. A deposed leader learns
+//!   of its successor from the voters.
 //!
 //! Not here: the calls that a read replica may make (`api/authentication.rs`), its snapshots (`snapshot_sender.rs`).
 

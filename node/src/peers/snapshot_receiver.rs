@@ -1,9 +1,10 @@
 //! Receives a snapshot from the leader over the network, verifies it, and hands it to the store, which installs it.
 //!
 //! Invariants
-//! * Everything is verified against the manifest, and opened, before it replaces any state.
-//! * A transfer without progress ends after `snapshot_progress_timeout`.
-//! * One transfer is received at a time.
+//! * The snapshot replaces the current state only after all its files have been verified against the manifest and
+//!   opened successfully.
+//! * A transfer is aborted if it makes no progress for `snapshot_progress_timeout`.
+//! * The node receives only one snapshot at a time.
 //! * A snapshot that doesn't fit on the disk is refused before any file is requested.
 //!
 //! Not here: the messages and the sending side (`snapshot_sender.rs`), how files become the state (`raft-store`).

@@ -1,4 +1,4 @@
-//! Sends a snapshot to a replica that is too far behind for log entries.
+//! Sends a snapshot to a replica that is too far behind to catch up from the log.
 //!
 //! ```text
 //! sender    offer (manifest)            chunk chunk chunk … end
@@ -8,14 +8,15 @@
 //! The receiver requests only the data that it is missing, so an interrupted transfer of the same snapshot resumes.
 //!
 //! Invariants
-//! * A node whose state is known to be damaged offers no snapshot.
-//! * After the receiver refuses a snapshot, this node verifies its own files (`group/scrubber.rs`). A snapshot that the
-//!   receiver can't open is offered again only after `OFFER_AGAIN_AFTER`.
-//! * Read replicas have the lowest priority. They get their snapshots one at a time, are paused while another member
-//!   receives a snapshot, and never delay another member. Their refusals cause neither a verification nor a new
+//! * A node doesn't offer a snapshot if its state is known to be damaged.
+//! * If the receiver rejects a snapshot as damaged or unusable, this node verifies its own files (`group/scrubber.rs`).
+//!   A snapshot that the receiver can't open is offered again only after `OFFER_AGAIN_AFTER`.
+//! * Read replicas have the lowest priority. Only one of them receives a snapshot at a time, and that transfer pauses
+//!   while any other member is receiving one, so it never delays that member.
+//! * Read replicas aren't trusted. If one rejects a snapshot, this node doesn't verify its files or take a new
 //!   snapshot.
-//! * A transfer without progress fails after `snapshot_progress_timeout`. When the receiver must read all files before
-//!   it replies, the timeout grows with their size.
+//! * A transfer fails if it makes no progress for `snapshot_progress_timeout`. When the receiver must read all files
+//!   before it replies, the timeout grows with their size.
 //!
 //! Not here: the receiving side (`snapshot_receiver.rs`), the contents of a snapshot (`raft-store`).
 

@@ -5,9 +5,13 @@
 //! replicas that agree at one log index also agreed before it.
 //!
 //! Invariants
-//! * Only digests that a replica reports about its own state count. The digest in the snapshot confirms nothing.
-//! * If the majority relies on the damaged node's own digests from before the snapshot's index, the copy is
-//!   unconfirmed. The repaired node then reports no digests until all other voters agree with its state.
+//! * Only digests that a replica reports about its own state count. The digest stored in the snapshot doesn't count,
+//!   because it comes from the voter that is being checked.
+//! * Normally, a majority must agree with the voter at the snapshot's index or later.
+//! * The damaged node may be needed for that majority, even though it can compare digests only at an earlier index. It
+//!   may then copy the snapshot if all other voters that reported digests agree. However, the copy is *unconfirmed*,
+//!   because the voter may have diverged after that earlier index.
+//! * A node with an unconfirmed copy doesn't report its digests until all other voters agree with its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

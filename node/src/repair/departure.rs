@@ -1,8 +1,9 @@
 //! Decides when a damaged node may leave the quorum, either to reopen its store or to exit.
 //!
 //! Invariants
-//! * A node announces that it is leaving before it asks the other voters, and doesn't count a voter that has announced
-//!   the same. So two nodes never both leave on the assumption that the other one stays.
+//! * A node first marks itself as leaving, and then polls the other voters to see whether they can form a quorum
+//!   without it. It doesn't count voters that are also marked as leaving. Two nodes therefore never both leave on the
+//!   assumption that the other one will stay.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 

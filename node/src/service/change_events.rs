@@ -2,8 +2,9 @@
 //! new events.
 //!
 //! Invariants
-//! * A replica that is merely behind never returns `HISTORY_CHANGED`. A replica rejects a cursor only if it has an
-//!   event at that position, or is known to be up to date.
+//! * A replica that is merely behind never returns `HISTORY_CHANGED`. That error requires either that the replica has a
+//!   different event at the cursor's position, or that the read is linearizable. Otherwise, a cursor beyond the
+//!   replica's last event gets `STALE`.
 //! * Each read within a long poll is admitted and authorized like a separate call, so nothing is delivered after the
 //!   caller's credential is revoked.
 

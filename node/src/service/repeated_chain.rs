@@ -3,14 +3,17 @@
 //!
 //! The ledger aborts a chain at the first event whose id exists, and returns `linked_event_failed` for the others. That
 //! wrongly suggests that they were never created. So this module looks up the later events, and compares them as the
-//! ledger would. They get `exists`, or the status for the first field that differs.
+//! ledger would. An event that is found gets `exists` if it matches the stored record, and otherwise the status that
+//! names the first field that differs.
 //!
 //! Invariants
 //! * An event gets `exists` only if it was already in the ledger with the same fields. A duplicate of an earlier event
-//!   in the same chain doesn't qualify, because the ledger rolls that event back. The exception is an imported record
-//!   that was created just after the event, but whose timestamp makes it look older.
-//! * Records of a ledger that the caller wasn't granted aren't compared.
-//! * A request without a retried chain causes no extra read.
+//!   in the same chain doesn't qualify, because the ledger rolls that event back.
+//! * There is one exception. The lookup runs after the write, and uses timestamps to ignore records created in between.
+//!   An imported record has a historical timestamp, so if one is imported in between, the event can wrongly get
+//!   `exists`.
+//! * Events are compared only with records in ledgers to which the caller has access.
+//! * The extra lookup happens only if the request contains a retried chain.
 
 use std::collections::BTreeMap;
 

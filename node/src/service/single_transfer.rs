@@ -1,6 +1,6 @@
 //! Creates a single transfer, and returns the amount that it moved.
 //!
-//! The result of a write doesn't include the amount. So if the ledger determines the amount, as for a balancing
+//! The result of a write doesn't include the amount. If the ledger determines the amount, as it does for a balancing
 //! transfer, the transfer is read back afterwards.
 //!
 //! Invariants

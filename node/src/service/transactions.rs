@@ -5,14 +5,15 @@
 //! authorize ─► admit ─► propose ─► only if legs are needed: wait until this replica has applied the entry, read them
 //! ```
 //!
-//! The state machine's reply has the amounts of each new step, but only the position of the step's transfers (*legs*)
-//! in the journal. The legs are read afterwards if the client asked for them. They are also read for a retry of a
-//! booked step, because its amounts are computed from its legs.
+//! The state machine's reply contains the amounts of each new step. It doesn't contain the step's transfers (*legs*),
+//! only their position in the journal. The legs are read afterwards if the client asked for them. They are also read
+//! when a client retries a step that is already booked, because the amounts must then be computed from the legs.
 //!
 //! Invariants
 //! * A result is never incomplete. If the required legs can't be read, the outcome is reported as unknown.
-//! * No limit refuses a request after it is committed, because that would hide the results of all its steps.
-//! * A transaction of a ledger that the caller wasn't granted is reported as absent, and is never looked up.
+//! * Admission control never refuses a request after it is committed, because the client would then lose the results of
+//!   all its steps.
+//! * If the caller doesn't have access to a ledger, transactions in it are reported as not found, without a lookup.
 
 use std::collections::BTreeSet;
 

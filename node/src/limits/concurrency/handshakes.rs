@@ -1,23 +1,28 @@
 //! Throttles TLS handshakes on the client ports, so that a connection storm can't overload the node.
 //!
-//! Over HTTP/1.1, each call in flight needs a connection, and a timeout closes that connection. So slow responses cause
-//! handshakes, which make responses slower still. gRPC clients cause the same feedback loop when they fail over from
-//! one slow node to the next. A single burst of handshakes can start the loop before any call indicates overload.
+//! Over HTTP/1.1, each call in flight needs a connection, and a timeout closes that connection. Slow responses
+//! therefore cause more handshakes, which make responses slower still. gRPC clients cause the same feedback loop when
+//! they fail over from one slow node to the next. A single burst of handshakes can start the loop before any call
+//! indicates overload.
 //!
-//! The accept queue therefore works in rounds of 20 ms, and a *window* limits how many handshakes may begin in a round.
-//! Addresses that connect often and those that connect rarely each get a full window, and the table uses the higher of
-//! their two counts. A timer ends each round. If the timer fires late, tasks are waiting for a thread or a CPU, and
-//! threads are considered *short* for a while. Otherwise they are *free*.
+//! To break the loop, the accept queue works in rounds of 20 ms, and a *window* limits how many handshakes may begin in
+//! a round. Addresses that connect often and addresses that connect rarely are counted separately, and each group gets
+//! a full window.
 //!
-//! | threads are | the next round's window                   |
-//! |-------------|-------------------------------------------|
-//! | free        | the handshakes begun in this round, + 2   |
-//! | short       | the handshakes begun in this round, / 2   |
+//! A timer ends each round. If the timer fires late, tasks must be waiting for a thread or a CPU, so the node considers
+//! itself *short* of threads for a while. The next window depends on that, and on `n`, the number of handshakes that
+//! the busier group began in this round:
 //!
-//! A token bucket applies in addition, but only while calls indicate overload. Calls earn its tokens, so if it always
-//! applied, it would lock out the clients that must reconnect after a failover before they can call.
+//! | short of threads? | the next round's window |
+//! |-------------------|-------------------------|
+//! | no                | `n + 2`                 |
+//! | yes               | `n / 2`, but at least 1 |
 //!
-//! Elections, slow networks and idle connections don't delay any thread, so they don't shrink the window.
+//! While calls indicate overload, a handshake also needs a token from a token bucket, which is refilled as calls
+//! complete. The bucket doesn't apply at other times, because it would lock clients out after a failover: they can't
+//! make any calls until they have reconnected.
+//!
+//! Elections, slow networks and idle connections don't keep threads busy, so they don't shrink the window.
 //!
 //! Invariants
 //! * Addresses that connect often can't use up the window of addresses that connect rarely.

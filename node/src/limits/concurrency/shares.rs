@@ -2,12 +2,16 @@
 //! class's share is then divided among the ledgers.
 //!
 //! Invariants
-//! * A class can always use its own share, and may also borrow capacity that other classes don't use. So reads and
-//!   payments never starve each other. The exception is a ledger with a backlog of its own captures: its new batches
-//!   start one at a time.
+//! * A class can always use its own share, and may also borrow capacity that other classes don't use. Reads and
+//!   payments therefore never starve each other.
 //! * Likewise, a ledger can always use its part of a class's share, so a traffic spike on one ledger doesn't starve
-//!   another. Calls that are waiting for capacity count as another ledger's, because they would otherwise take every
-//!   slot that becomes free.
+//!   another.
+//! * There is one exception. If a ledger's posts, voids and captures fill the whole limit by themselves, the node
+//!   admits that ledger's batches of new payments only one at a time. Each new hold would lead to another capture, and
+//!   so add to the backlog.
+//! * Some calls wait for capacity, whereas others are refused immediately. Within a ledger, the two kinds are counted
+//!   separately, as if they belonged to two ledgers. Otherwise the waiting calls would take all capacity as soon as it
+//!   became free.
 
 use std::collections::BTreeMap;
 
