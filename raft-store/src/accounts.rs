@@ -2,18 +2,23 @@
 //! write in turn.
 //!
 //! All accounts are kept in memory, and are stored in pages of 32 records. With millions of accounts, writing every
-//! modified account would dominate the cost of a flush (docs/internals/decisions/0003). So each flush writes only the
-//! oldest stripe (with its neighbours, if there are many stripes), and the pages of new accounts. A restart reads all
-//! pages, and then replays the journal from the point at which the oldest stripe was written. Each journal event has
-//! the new balances of its two accounts.
+//! modified account would dominate the cost of a flush (docs/internals/decisions/0003). Each flush therefore writes
+//! only the least recently written stripe, plus the pages that contain new accounts. If there are many stripes, it
+//! writes several adjacent stripes at once.
+//!
+//! At startup, the node reads all pages, and then brings them up to date from the *journal*, the history of balance
+//! changes. Each journal event records the new balances of its two accounts. The replay begins at the point where the
+//! oldest stripe was written.
 //!
 //! Invariants
-//! * Each stripe records an event number. Its pages reflect at least the events before that number, and the journal has
-//!   every event from that number on. During a replay, an account's last event determines its balances.
-//! * The oldest stripe is at most [`STRIPE_AGE_FLUSHES_MAX`] flushes old. Up to [`ACCOUNTS_PER_STRIPE`] accounts form a
-//!   single stripe, which every flush writes.
+//! * An event number is stored for each stripe. The stripe's pages reflect at least all events before that number, and
+//!   the journal contains every event from that number on. During a replay, an account's last event determines its
+//!   balances.
+//! * Every stripe is rewritten within [`STRIPE_AGE_FLUSHES_MAX`] flushes. If there are no more than
+//!   [`ACCOUNTS_PER_STRIPE`] accounts, there is only one stripe, so every flush writes all accounts.
 //!
-//! Not here: the accounts in memory (`ledger`'s Books), and their limits and text (`flushed_state/rows.rs`).
+//! Not here: the accounts in memory (`ledger`'s Books), and their overdraft limits, references and memos
+//! (`flushed_state/rows.rs`).
 
 use std::ops::Range;
 

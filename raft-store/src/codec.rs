@@ -5,8 +5,8 @@
 //! payload … | version u8 | xxh3-64 u64 (of the payload and the version, seeded by the hash of family and key)
 //! ```
 //!
-//! The checksum also covers the key, so it detects a value under the wrong key as well as a flipped bit. It comes last,
-//! so that a page can be built and checksummed in one buffer.
+//! The checksum also covers the key, so it detects a value under the wrong key as well as a flipped bit. The checksum
+//! is stored last, so that a page can be built and checksummed in one buffer.
 //!
 //! Not here: the log's records and the snapshot's manifest, which have checksums of their own (`raft-log`).
 

@@ -1,8 +1,8 @@
-//! Records that this replica's stored state is damaged, by a *mark*: a text that describes the damage.
+//! Marks this replica's stored state as damaged. The *mark* is a message that describes the damage.
 //!
-//! The mark is published to other tasks and stored in the state's directory. Compaction is paused while it is set. A
-//! mark that was caused by a read error can be cleared, because the data may be intact. Any other mark remains until
-//! the state is replaced.
+//! The mark is published to other tasks and stored in the state's directory. Compaction is paused while the state is
+//! marked. If the cause was an I/O error during a read, the mark can be cleared, because the data may still be intact.
+//! Any other mark remains until the state is replaced.
 //!
 //! Not here: finding damage (`reader/scrub.rs`), and repairing it (`snapshot/repair.rs`).
 

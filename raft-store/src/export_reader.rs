@@ -2,7 +2,8 @@
 //! that verifies them.
 //!
 //! Invariants
-//! * All data is consistent as of one flush's log index. Entries that are applied during the export aren't included.
+//! * The export is a consistent view of the state as of a single flush. Entries that are applied during the export
+//!   aren't included.
 //! * Only one chunk is in memory at a time, however large the state is.
 //! * A client that reads everything can recompute the digest.
 //!

@@ -9,12 +9,13 @@
 //! ```
 //!
 //! Invariants
-//! * A batch contains all sealed buffers and the matching state header. So a crash leaves the state of either this
-//!   flush or the previous flush.
+//! * A batch contains all sealed buffers, together with the header that records the last applied entry. After a crash,
+//!   the disk therefore reflects either the whole flush or none of it.
 //! * An entry's changes are flushed only after the entry is durable in the log.
-//! * When the buffers are sealed, and what is written, depend only on the entries, restarts and snapshots, never on
-//!   timing. A slow flush delays the next entry, but doesn't change the entry at which the next flush begins.
-//! * Memory is bounded by two flush intervals of events (one sealed, one growing) and one batch.
+//! * Timing never affects where in the log a flush begins, or what the flush writes. Both depend only on the entries,
+//!   restarts and snapshots. If a flush is still running when the next one is due, the state machine waits for it
+//!   before applying more entries.
+//! * Memory use is bounded: at most two sets of buffers (one sealed, one being filled) and one batch exist at a time.
 //!
 //! Not here: building the batch (`flush/flusher.rs`).
 

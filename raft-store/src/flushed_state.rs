@@ -8,9 +8,9 @@
 //! * An *index run* is a sorted run of a secondary index on the journal (`runs.rs`).
 //!
 //! Invariants
-//! * The number of pages that a read costs depends on the size of its result, and logarithmically on the size of the
-//!   history. A read scans nothing that it doesn't return.
-//! * A record that is found through an index run is compared in full (id, timestamp) before it is used.
+//! * The number of pages that a query reads grows with the size of its result, but only logarithmically with the size
+//!   of the history. A query doesn't scan records that it won't return.
+//! * An index lookup yields only a candidate. The record's actual id or timestamp is checked before the record is used.
 //!
 //! Not here: the changes since the last flush (`ledger`'s Books), and combining the two (`state_machine.rs`,
 //! `reader.rs`).

@@ -1,6 +1,7 @@
-//! The layout of a Raft group's directory, including the pointer to the current state and the *fence* file, which
-//! prevents a replica from starting if its state has diverged, it has lost acknowledged entries, or the leader's log
-//! contradicts its committed entries.
+//! The layout of a Raft group's directory, including the pointer to the current state and the *fence* file.
+//!
+//! The fence file prevents a replica from starting. A replica writes this file if it discovers that its state has
+//! diverged, that it has lost acknowledged entries, or that the leader's log contradicts entries that it has committed.
 //!
 //! ```text
 //! group-0/CURRENT          names the state in use, with a checksum: "state-3 8bca2f31"
@@ -17,8 +18,8 @@
 //! ```
 //!
 //! Invariants
-//! * A new state directory takes effect by an atomic rename of `CURRENT`, after all its files are durable. So a crash
-//!   leaves either the old state or the new state.
+//! * A new state directory takes effect by an atomic rename of `CURRENT`, after all its files are durable. A crash
+//!   therefore leaves either the old state or the new state.
 //! * At startup, after the state has loaded, other state directories and incomplete files are removed. Interrupted
 //!   snapshot transfers are kept, so that they can be resumed.
 //!

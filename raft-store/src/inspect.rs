@@ -1,10 +1,10 @@
 //! Inspects the directory of a stopped node, without changing it: log, vote, snapshots and state.
 //!
 //! Invariants
-//! * The directory is locked during the inspection, so no node can be using it or start with it.
+//! * The directory is locked during the inspection, so no node can use it at the same time.
 //! * The node's data is never changed, and damage is reported but not repaired. RocksDB does write its own messages to
 //!   the file `LOG`.
-//! * The caller limits how much is returned.
+//! * The caller sets a limit on the amount of data returned.
 //!
 //! Not here: displaying the results (`ops/cli/src/monitoring/inspect.rs`).
 

@@ -1,7 +1,7 @@
 //! The page format of the *journal*: the append-only sequence of change events, each of which records a balance change.
 //!
-//! The journal is the only part of the state that grows with history. A page is compact, but each of its events can be
-//! decoded separately.
+//! The journal is the only part of the state that grows with history. Pages are encoded compactly, but each event can
+//! be decoded separately.
 //!
 //! ```text
 //! page   first_timestamp u64 | transfer_floor u64 | ends u16 x count | events …
@@ -9,8 +9,9 @@
 //! ```
 //!
 //! `first_timestamp` is the timestamp of the page's first event. `transfer_floor` is the highest timestamp of any
-//! transfer before that event. Neither decreases from page to page, so a binary search can find either an event's
-//! timestamp or the older timestamp of an imported transfer.
+//! transfer before that event. Both are needed because an imported transfer keeps its original timestamp, which differs
+//! from that of its event. Neither field decreases from page to page, so the journal can be binary-searched by either
+//! kind of timestamp.
 //!
 //! Invariants
 //! * A page holds [`EVENTS_PER_PAGE`] events and is immutable. The newest events, which don't fill a page yet, are

@@ -11,9 +11,9 @@
 //! Invariants
 //! * The log must never be lost. The on-disk state is the result of applying the log up to the last flush, and a
 //!   restart replays the remaining entries.
-//! * All data of a Raft group is in that group's directory, and every path, record and snapshot identifies its group.
-//! * A state becomes durable only after its log entries are durable on the same disk. So after a crash, the log is
-//!   never behind the state.
+//! * All of a Raft group's data is in that group's directory, and every path, record and snapshot identifies its group.
+//! * An entry's effects are flushed only after the entry itself is durable in the local log. After a crash, the log is
+//!   therefore never behind the state.
 //! * Damaged data is never served. A corrupt state is replaced ([`Repair`]); other faults stop the replica ([`Fatal`]).
 //!
 //! Not here: the accounting rules (`ledger`), connections between replicas (`node`), the encoding of entries (`proto`).

@@ -1,10 +1,11 @@
 //! Opens a store in two steps: first its log, and then its state. A corrupt state can be repaired in between.
 //!
 //! Invariants
-//! * A database is created only at the first start.
-//! * No SST file, snapshot or skipped log segment is deleted until the state has loaded and the log is known to
-//!   continue it without a gap. RocksDB deletes SST files that its manifest doesn't list, so the state is first opened
-//!   read-only.
+//! * A new database is created only when the node starts for the first time.
+//! * SST files, snapshots, and damaged log segments that recovery has skipped aren't deleted until the state has
+//!   loaded, and it is certain that there is no gap between the state and the log.
+//! * The state is first opened read-only, because RocksDB would otherwise delete any SST files that its manifest
+//!   doesn't list.
 //!
 //! Not here: recovering the log (`raft-store/log`), preparing a replacement for the state (`snapshot/repair.rs`).
 

@@ -1,4 +1,4 @@
-//! Distinguishes a failed read from wrong or missing data in the description of damage.
+//! Determines whether a damage report describes an I/O error during a read, or data that is actually wrong or missing.
 
 use std::{fmt::Display, path::Path};
 

@@ -8,10 +8,10 @@
 //! journal, and are found through the indexes by id, account or reference (`runs.rs`), or by a scan.
 //!
 //! Invariants
-//! * Change events are immutable, so a response that combines memory and disk reflects the moment when the lock was
-//!   held.
-//! * A search of all accounts, or of one account's events in memory, releases the lock and yields after each chunk. So
-//!   the search stops when its future is dropped, for example at a deadline.
+//! * A response reflects the moment when the lock was held, even if it includes events that were read from disk
+//!   afterwards. This is possible because change events are immutable.
+//! * Long in-memory searches (through all accounts, or through one account's events) work in chunks, and release the
+//!   lock and yield after each chunk. Dropping the future, for example at a deadline, therefore stops the search.
 //! * Queued disk reads are cancelled when their caller's future is dropped.
 //! * A query examines at most [`EXAMINED_MAX`] events. If it reaches that limit, it returns how far it got
 //!   (`scanned_to`). That position is within the requested range, so a caller that continues from it makes progress.

@@ -2,21 +2,23 @@
 //! cluster.
 //!
 //! Raft's guarantees hold only while a majority keeps its data. By running a recovery, an operator declares that the
-//! majority is lost, and accepts losing the entries that only the lost nodes had. The survivor also keeps the entries
-//! that it doesn't know to be committed, because they may have been acknowledged to clients.
+//! majority is lost, and accepts losing the entries that only the lost nodes had. The survivor keeps even those log
+//! entries that it doesn't know to be committed, because the old leader may have acknowledged them to clients.
 //!
 //! ```text
 //! Survivor::open ─► begin ─► add_committed ─► finish: new membership, audit record, writes suspended
-//! reads only        marks    (from a backup)          snapshots relabelled
+//! reads only        marks    (from a backup)          snapshots get the new cluster id
 //!                   the directory                     new cluster id, and the mark removed, in one write
 //! ```
 //!
 //! Invariants
-//! * No node starts with the directory between `begin` and the last write of `finish`.
-//! * After an interruption, [`Survivor::open`] sees the old cluster's history again, without the entries that `finish`
-//!   has appended. So the recovery can simply be repeated.
+//! * `begin` marks the directory as being recovered, and the last write in `finish` removes the mark. A node refuses to
+//!   start while the mark is present.
+//! * An interrupted recovery can simply be repeated. [`Survivor::open`] ignores any entries that the interrupted
+//!   `finish` appended, and sees only the old cluster's history.
 //! * Damaged log segments are skipped if the snapshot covers them. The node removes them once its state has loaded.
-//! * A directory is refused if it is in use, was fenced (`group_directory.rs`), or awaits a repair.
+//! * Recovery refuses to run if the directory is in use, if the replica has taken itself out of service (see the fence
+//!   file in `group_directory.rs`), or if its state is waiting to be repaired.
 //!
 //! Not here: whether there is a better survivor, and whether the other nodes are really lost
 //! (`ops/cli/src/recovery/recover.rs`).

@@ -1,12 +1,13 @@
 //! An in-memory record of recently refused transfers and their reasons, for diagnosing failed payments.
 //!
-//! The record isn't part of the replicated state. Each replica fills it as it applies entries, and starts afresh after
-//! a restart or after installing a snapshot. Refused transaction steps are only counted here, because the ledger itself
-//! stores their reasons.
+//! The record isn't part of the replicated state. Each replica builds its own record while applying entries, and starts
+//! afresh after a restart or after installing a snapshot. For refused transaction steps, this module keeps only a
+//! count, because the ledger itself stores the reasons.
 //!
 //! Invariants
 //! * No result, digest or file depends on this record.
-//! * If a refusal has made an id permanently unusable (*burnt*), later attempts don't overwrite that refusal's reason.
+//! * Normally only the latest refusal is kept for each id. But if a refusal has *burnt* the id (made it permanently
+//!   unusable), later attempts don't overwrite it, so the original reason stays visible.
 //!
 //! Not here: whether the id has since been used successfully (`reader/transfers.rs`).
 

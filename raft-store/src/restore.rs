@@ -7,13 +7,14 @@
 //! finally, a new log follows that snapshot: { vote, members = this node, an audit record, writes suspended }
 //! ```
 //!
-//! A restore uses the same code as a replica that receives a snapshot and applies its log. An interrupted restore can
-//! be resumed.
+//! A restore runs the same code that a replica uses to receive a snapshot and apply log entries. It applies the entries
+//! up to the restore point (the *target*). Entries after the target are applied in memory only, so that the result can
+//! be checked against the next state digest that the backup recorded. An interrupted restore can be resumed.
 //!
 //! Invariants
-//! * No node starts with the directory while it contains the file [`crate::UNFINISHED_RESTORE_FILE`].
+//! * A node refuses to start while the directory contains the file [`crate::UNFINISHED_RESTORE_FILE`].
 //! * Entries are applied in order and without a gap, and each log id must be a valid successor of the previous log id.
-//! * The new cluster has its own id, so the nodes of the old and the new cluster refuse each other.
+//! * The new cluster has its own id, so old and new nodes refuse to communicate with each other.
 //! * The new cluster starts with writes suspended.
 //!
 //! Not here: locating the backup, and choosing the point to restore to (`ops/cli/src/recovery/backup`).

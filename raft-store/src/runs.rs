@@ -2,30 +2,34 @@
 //! inside RocksDB.
 //!
 //! A run is a sorted list of key-value *pairs*, divided into pages. An account's *slot* is its position in the list of
-//! all accounts. There are five kinds of run:
+//! all accounts. The table lists the five kinds of run. They index transfers by id, events by account, the outcomes of
+//! pending transfers, records by their client-chosen reference, and transaction steps by their identifier
+//! (`flushed_state/steps.rs`).
 //!
 //! | kind        | key                             | value                      |
 //! |-------------|---------------------------------|----------------------------|
 //! | ids         | keyed hash of the transfer id   | event number, or [`BURNT`] |
 //! | history     | account slot, 0 debit, 1 credit | event number               |
-//! | resolutions | event number of a pending       | its final state            |
+//! | resolutions | pending transfer's event number | its final state            |
 //! | references  | keyed hash of ledger, reference | event number, or slot      |
 //! | steps       | keyed hash of a step's key      | its legs, or "refused"     |
 //!
-//! Each flush writes one run of each kind. Compaction merges four runs of a level into one run of the next level, and
-//! advances by a bounded step after each flush (`runs/merge.rs`). So there are few runs, and each covers a consecutive
-//! range of events, with older runs covering older events.
+//! Each flush writes one run of each kind. Compaction merges four runs at one level into a single run at the next
+//! level, doing a bounded amount of work after each flush (`runs/merge.rs`). This keeps the number of runs small. Each
+//! run covers a contiguous range of events, and older runs cover older events.
 //!
-//! Hashes are uniformly distributed, so each page of a run of ids or steps covers an equal range of hashes. So does
-//! each page of its Bloom filter. A hash's page can therefore be computed without a search, and the pages for a whole
-//! request are read in one batch. Pages of the other kinds are filled completely, and are keyed by their first pair.
+//! The `ids` and `steps` runs, and their Bloom filters, divide the hash space into equal ranges, with one page per
+//! range. Because hashes are uniformly distributed, the pages are about equally full. A lookup can compute the page
+//! number directly from the hash, so the pages for a whole request are read in one batch. In the other kinds of run,
+//! each page is filled to capacity, and is stored under its first pair.
 //!
 //! Invariants
 //! * The pairs of a run are sorted by key and then by value, and are immutable.
-//! * A hash only narrows the search: the full id is compared before an event is used.
-//! * Clients can't choose ids that collide in a hash or in a filter block, because the hash has a secret key, which is
-//!   stored with the runs.
-//! * Memory holds a few bytes per run, and Bloom filters up to a budget (`runs/filter.rs`).
+//! * Hashes can collide, so the full id is compared before an event is used.
+//! * Clients can't craft ids that have the same hash or fall into the same filter block, because the hash function is
+//!   keyed with a secret. The secret is stored with the runs.
+//! * Only a few bytes of metadata per run are kept in memory, plus as much of the Bloom filters as fits in a memory
+//!   budget (`runs/filter.rs`).
 //!
 //! Not here: what is written into runs (`flush/flusher.rs`), and the lookups (`flushed_state.rs`).
 

@@ -1,39 +1,40 @@
 //! The RocksDB schema of a Raft group's state: every column family and key.
 //!
 //! An account's *slot* is its position in the list of all accounts. An *event* is a record in the journal of balance
-//! changes. A *burnt* id belongs to a failed transfer, and can't be reused. `ledger/src/transaction.rs` defines steps
-//! and legs. `!x` is the bitwise complement of `x`, which sorts in descending order.
+//! changes. A *burnt* id belongs to a failed transfer, and can't be reused. A transaction consists of *steps*, and the
+//! transfers that a step books are its *legs*. A *run* is a sorted run of key-value *pairs* in a secondary index. `!x`
+//! is the bitwise complement of `x`, which sorts in descending order.
 //!
-//! | family     | key (big-endian)                               | value                                                        |
-//! |------------|------------------------------------------------|--------------------------------------------------------------|
-//! | `meta`     | `stamp`                                        | applied log id, membership, head ([`crate::state_header`])   |
-//! | `meta`     | `catalogue`                                    | the runs that are valid ([`crate::runs`])                    |
-//! | `meta`     | `hash_key`                                     | the secret key of the ids' hashes in those runs              |
-//! | `meta`     | `admin`                                        | the cluster's version, tokens, last audit hash (`control`)   |
-//! | `meta`     | `tail`                                         | the last events, fewer than a page ([`crate::journal`])      |
-//! | `accounts` | page u32 = slot / 32                           | up to 32 accounts of 128 bytes, in slot order                |
-//! | `journal`  | page u64 = event number / 32                   | exactly 32 events                                            |
-//! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | all kinds but ids and steps: up to 512 sorted pairs          |
-//! | `runs`     | run u64, 0 u8, page u64, 0 u64                 | ids, steps: the pairs of a range of hashes, about 192        |
-//! | `runs`     | run u64, 1 u8, page u64, 0 u64                 | ids, steps: a Bloom filter of a range of hashes, about 2,016 |
-//! | `rows`     | `e`, expires_at u64, event number u64          | ledger u32: an open pending transfer that expires            |
-//! | `rows`     | `b`, transfer id u128                          | applied log index u64 of its flush: an id that is burnt      |
-//! | `rows`     | `a`, number u64                                | a record of the audit trail                                  |
-//! | `rows`     | `l`, slot u32                                  | an overdraft limit u128, not zero                            |
-//! | `rows`     | `n`, first slot u32                            | the text of up to 256 consecutive accounts                   |
-//! | `rows`     | `r`, original's event u64, !refund's event u64 | the sum u128 of the original's refunds up to this one        |
-//! | `rows`     | `s`, leg's event u64                           | the leg's newest refund's event u64, and its whole sum u128  |
-//! | `rows`     | `t`, step's key, !attempt u32                  | applied log index u64 of its flush, and the step's refusal   |
-//! | `rows`     | `c`, ledger u32                                | the time u64 up to which the ledger's books are closed       |
-//! | `rows`     | `w`, author's number u32                       | the author's name                                            |
+//! | family     | key (big-endian)                      | value                                                       |
+//! |------------|---------------------------------------|-------------------------------------------------------------|
+//! | `meta`     | `stamp`                               | the state header ([`crate::state_header`])                  |
+//! | `meta`     | `catalogue`                           | the list of live runs ([`crate::runs`])                     |
+//! | `meta`     | `hash_key`                            | the secret key for hashing ids in those runs                |
+//! | `meta`     | `admin`                               | the cluster's version, tokens, last audit hash (`control`)  |
+//! | `meta`     | `tail`                                | events after the last full page ([`crate::journal`])        |
+//! | `accounts` | page u32 = slot / 32                  | up to 32 accounts of 128 bytes, in slot order               |
+//! | `journal`  | page u64 = event number / 32          | exactly 32 events                                           |
+//! | `runs`     | run u64, 0 u8, first pair 2 x u64     | any index except ids and steps: up to 512 sorted pairs      |
+//! | `runs`     | run u64, 0 u8, page u64, 0 u64        | ids, steps: about 192 pairs, covering one hash range        |
+//! | `runs`     | run u64, 1 u8, page u64, 0 u64        | ids, steps: a Bloom filter page, for about 2,016 hashes     |
+//! | `rows`     | `e`, expires_at u64, event u64        | ledger u32 of an open pending transfer with a timeout       |
+//! | `rows`     | `b`, transfer id u128                 | a burnt id: log index u64 of the flush that wrote the row   |
+//! | `rows`     | `a`, number u64                       | a record of the audit trail                                 |
+//! | `rows`     | `l`, slot u32                         | an overdraft limit u128, not zero                           |
+//! | `rows`     | `n`, first slot u32                   | references and memos of up to 256 consecutive accounts      |
+//! | `rows`     | `r`, event u64, !refund's event u64   | total u128 refunded on that transfer, up to this refund     |
+//! | `rows`     | `s`, leg's event u64                  | event u64 of the latest refund, and total u128 refunded     |
+//! | `rows`     | `t`, step's key, !attempt u32         | log index u64 of the flush, and why the attempt was refused |
+//! | `rows`     | `c`, ledger u32                       | the time u64 up to which the ledger's books are closed      |
+//! | `rows`     | `w`, author's number u32              | the name of an author (a caller that has written records)   |
 //!
 //! Invariants
-//! * Keys in `journal` and `runs` are written in ascending order, and their values are immutable. Merged runs have a
-//!   separate, higher range of ids, and are ingested as separate SST files. So RocksDB's compaction only moves files,
-//!   and doesn't rewrite them.
+//! * Keys in `journal` and `runs` are written in ascending order, and their values are immutable. Runs that result from
+//!   a merge take their ids from a separate, higher range, and are ingested as separate SST files. As a result,
+//!   RocksDB's compaction only has to move these families' files between levels, without rewriting them.
 //! * Every value has a version and a checksum ([`crate::codec`]), so a read detects a flipped bit or a value under the
 //!   wrong key.
-//! * A run that the catalogue doesn't list was left by a crash, and is deleted at startup.
+//! * Any run that isn't in the catalogue is left over from a crash, and is deleted at startup.
 //!
 //! Not here: what the bytes of a value mean (`state_header.rs`, `journal.rs`, `runs.rs`).
 

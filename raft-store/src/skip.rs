@@ -2,18 +2,20 @@
 //! node's log.
 //!
 //! If an assertion fails while an entry is applied, the process exits on every replica, and again after each restart.
-//! This module replays the log in memory until an assertion fails, and derives a confirmation code from that entry, the
-//! preceding state and the node id. A marked entry is later applied without executing its requests
-//! (`StateMachine::apply_skipped`).
+//! This module finds the entry by replaying the log in memory until an assertion fails. It then derives a confirmation
+//! code from the entry, the preceding state and the node id. The codes let an operator confirm that all members fail on
+//! the same entry in the same state, before marking the entry. When a node later applies a marked entry, it doesn't
+//! execute the entry's requests (`StateMachine::apply_skipped`).
 //!
 //! ```text
 //! flushed state ─► replay the log in memory ─► an assertion fails ─► confirmation code
-//! each member's code is as expected ─► each log's entry is replaced: same log id and requests, but marked as skipped
+//! all members' codes are confirmed ─► each member rewrites the entry: same log id and requests, marked as skipped
 //! ```
 //!
 //! Invariants
 //! * An entry is marked only if this binary can't apply it, and only if the flushed state doesn't include it.
-//! * Only clients' requests are skipped. Membership, cluster version and tokens are changed by other kinds of entry.
+//! * Only entries that contain client requests can be skipped. Changes to the membership, the cluster version or tokens
+//!   use other kinds of entry, and are never skipped.
 //! * An interruption leaves the entry either marked or unchanged.
 //!
 //! Not here: comparing the members' codes (`ops/cli/src/recovery/skip_entry.rs`).

@@ -1,5 +1,5 @@
 //! Builds, retains and removes Raft snapshots. A snapshot is a RocksDB checkpoint of the state with a manifest, and is
-//! sent to nodes that are too far behind for the log.
+//! sent to nodes that are too far behind to catch up from the log.
 //!
 //! ```text
 //! build     flush -> checkpoint (hard links) -> read its header -> checksum and verify new files -> manifest -> rename
@@ -9,12 +9,12 @@
 //!
 //! Invariants
 //! * The manifest's log id, membership and digest are read back from the checkpoint, not taken from memory.
-//! * A directory under `snapshots/` with a manifest is complete and durable, because renaming it there is the last
-//!   step.
-//! * Building a snapshot is incremental: files that the previous snapshot has keep their checksums.
-//! * An SST file's contents are verified when its checksum is first computed. A failure marks the state as damaged, and
-//!   no snapshot of a damaged state is sent.
-//! * The newest snapshot is kept. An older snapshot is kept only while it has a reader.
+//! * A snapshot is built in a temporary directory, and is renamed into place as the last step. Any snapshot directory
+//!   under `snapshots/` that has a manifest is therefore complete and durable.
+//! * Building a snapshot is incremental: if a file was already in the previous snapshot, its checksum is reused.
+//! * An SST file's contents are verified when its checksum is first computed. If verification fails, the state is
+//!   marked as damaged. A node doesn't send snapshots while its state is damaged.
+//! * The newest snapshot is kept. An older snapshot is kept only while it is being read.
 //!
 //! Not here: when to build a snapshot (`node`), and sending it (`node/src/peers`).
 

@@ -2,8 +2,8 @@
 //! state as of the last flush. Together they always represent one log index.
 //!
 //! Invariants
-//! * Only the state machine's task modifies the state. So the records that it loads for an entry are still current when
-//!   it executes the entry.
+//! * Only the state machine's task modifies the state. The records that this task loads for an entry therefore can't
+//!   change before the entry is executed.
 //! * The two parts are updated together after a flush, so a reader sees each change event in exactly one of them.
 //! * The write lock is held to execute an entry or to hand the write buffers to a flush, never during disk I/O.
 //!

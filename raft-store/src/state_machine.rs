@@ -9,10 +9,10 @@
 //! Invariants
 //! * Applying is deterministic: an entry's effect depends only on that entry and the earlier ones, never on a clock,
 //!   randomness or the machine. Time comes from the entry's timestamp, which is adjusted so that it always increases.
-//! * A request isn't executed if its caller is suspended at that point in the log, regardless of which node admitted
-//!   it.
-//! * Every responder is called, and only after its entry was applied.
-//! * An entry that this binary can't decode stops the replica, and so does any disk error.
+//! * Operators can suspend writes, and the suspension is itself a log entry. A request isn't executed if its caller's
+//!   writes are suspended at that point in the log, even if a node had already admitted the request.
+//! * Every proposer that is waiting for an entry gets a reply, but only after the entry has been applied.
+//! * The replica stops if this binary can't decode an entry, or if any disk error occurs.
 //!
 //! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`).
 

@@ -1,8 +1,10 @@
 //! Prefetches the stored records that are needed to execute the transaction steps in a log entry, and computes the cost
 //! of those lookups.
 //!
-//! Each step of a transaction is stored under a key, with its transfers (*legs*). The table shows what a new step (row)
-//! needs from each key of its transaction (column). "Sums" are the amounts that were already refunded.
+//! Each step of a transaction is stored under its own identifier (its *key*), together with the transfers that it
+//! booked (its *legs*). Executing a new step requires the earlier steps of the same transaction. In the table, each row
+//! is a kind of new step, and the columns show what is loaded from each stored step. "Own key" is the new step's key,
+//! which is looked up to detect a retry. "Sums" are the amounts that have already been refunded.
 //!
 //! | step            | own key   | payment or hold | capture        | void      |
 //! |-----------------|-----------|-----------------|----------------|-----------|
@@ -10,12 +12,15 @@
 //! | capture or void | first leg | legs            | first leg      | first leg |
 //! | refund          | first leg | legs and sums   | legs and sums  | first leg |
 //!
-//! For a key without legs, the latest refusal is loaded. A key is skipped if its record is in memory, or if the Bloom
-//! filters exclude it, so a new payment needs no disk read. A group of linked steps also needs the group's own key.
+//! If a step was refused and never booked, its latest refusal is loaded instead of its legs. A group of linked steps
+//! has a key of its own, which is looked up too.
+//!
+//! A key isn't read from disk if its record is in memory, or if the Bloom filters rule it out. A new payment therefore
+//! doesn't normally need a disk read.
 //!
 //! Invariants
-//! * All keys of an entry are read in one batch, and each key is read once.
-//! * All legs of another step are loaded only for a step that counts as 64 transfers towards its entry's size.
+//! * All keys that an entry needs are read in one batch, and each key is read once.
+//! * Only a capture, void or refund loads all legs of an earlier step (at most 64).
 //!
 //! Not here: how a key is found (`flushed_state/steps.rs`).
 

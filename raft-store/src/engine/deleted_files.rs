@@ -1,6 +1,6 @@
 //! Restores a deleted file by copying it from a descriptor that RocksDB still has open.
 //!
-//! RocksDB doesn't expose its descriptors, so they are looked up under `/proc`. This works only on Linux.
+//! RocksDB doesn't expose its descriptors, so this module looks them up under `/proc`. This works only on Linux.
 
 use std::{
     fs::{self, File},

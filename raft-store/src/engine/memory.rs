@@ -1,12 +1,14 @@
-//! An in-memory key-value engine for simulations, which keeps flushed rows and unflushed changes separately.
+//! An in-memory key-value engine for simulations, which keeps flushed rows separate from unflushed changes.
 //!
-//! Dropping the engine simulates a crash: its factory keeps only the flushed rows. A checkpoint is written through the
-//! [`Vfs`], so that a simulated disk can lose or tear it. Like a RocksDB checkpoint, it consists of an immutable `.sst`
-//! file and a `MANIFEST` that lists that file. Installing a snapshot hard-links the former and copies the latter.
+//! Dropping the engine simulates a crash: only the flushed rows survive, in the factory that opened the engine. A
+//! checkpoint is written through the [`Vfs`], so that a simulated disk can lose or tear it. Like a RocksDB checkpoint,
+//! it consists of an immutable `.sst` file and a `MANIFEST` that lists that file. Installing a snapshot hard-links the
+//! former and copies the latter.
 //!
 //! Invariants
-//! * A state that was installed from a checkpoint opens only while the checkpoint's files are intact. Later flushes are
-//!   kept in memory, and survive every simulated crash.
+//! * If a state was installed from a checkpoint, it can be opened only if the checkpoint's files are intact.
+//! * Rows that are flushed after the installation aren't written to the simulated disk. The factory keeps them in
+//!   memory, so they survive every simulated crash.
 //!
 //! The engine isn't optimized. A flush moves rows from one tree to another, which is fast enough for the thousands of
 //! rows in a simulation.

@@ -1,9 +1,9 @@
 //! The RocksDB engine and its options. RocksDB's write-ahead log is disabled, because unflushed changes are replayed
 //! from the Raft log.
 //!
-//! Each option has one of three purposes: to keep an invariant of [`super::Engine`] (atomic flush, no flush on close),
-//! to bound memory, or to avoid work that this workload doesn't need. Writes are infrequent and large, have ascending
-//! keys, and come from one thread.
+//! Each option has one of three purposes: to uphold an invariant of [`super::Engine`] (atomic flush, no flush on
+//! close), to bound memory, or to avoid work that this workload doesn't need. Writes are infrequent and large, have
+//! ascending keys, and come from one thread.
 //!
 //! Not here: what is written, and when (`flush.rs`).
 

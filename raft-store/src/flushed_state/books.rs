@@ -7,9 +7,10 @@
 //! ```
 //!
 //! Invariants
-//! * The threads only read from the engine, share no mutable data, and are joined before the call returns. So the
-//!   result doesn't depend on their timing.
-//! * No thread is started for [`ACCOUNTS_PER_STRIPE`] accounts or fewer, which includes every simulation.
+//! * The threads only read from the engine, share no mutable data, and are joined before the call returns. The result
+//!   therefore doesn't depend on their timing.
+//! * Threads are started only if there are more than [`ACCOUNTS_PER_STRIPE`] accounts. Simulations never have that
+//!   many.
 //!
 //! Not here: which pages a flush writes (`accounts.rs`).
 

@@ -1,7 +1,8 @@
-//! Looks up all transfer ids of a request in the on-disk index, as one batch.
+//! Looks up all of a request's transfer ids in the on-disk index, as one batch.
 //!
-//! An id is unused, belongs to a stored transfer, or is *burnt*: a transfer failed with it, and it can't be used again.
-//! The index consists of sorted runs with Bloom filters (`runs.rs`).
+//! A lookup has three possible results: the id is unused, it belongs to a stored transfer, or it is *burnt*. A burnt id
+//! was used by a transfer that failed, and can't be used again. The index consists of sorted runs with Bloom filters
+//! (`runs.rs`).
 //!
 //! ```text
 //! memory   id range of each run -> its cached filter pages                             -> candidates
@@ -10,7 +11,7 @@
 //!
 //! Invariants
 //! * A call reads each page at most once.
-//! * A hash only narrows the search: the id is compared in full.
+//! * The index stores hashes of ids. Hashes can collide, so each match is confirmed by comparing the full id.
 //!
 //! Not here: ids used since the last flush (`ledger`'s Books).
 

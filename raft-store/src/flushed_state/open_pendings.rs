@@ -1,13 +1,14 @@
 //! Caches the newest pending transfers that were open at the last flush.
 //!
-//! Nearly all of these transfers are posted or voided soon. Without the cache, that would read a page of the id index,
-//! a page of the journal, and a page of each run of the index of resolved transfers. Every replica would do those
-//! reads, and could apply no other entry meanwhile.
+//! Nearly all of these transfers are posted or voided soon. Without the cache, each post or void would need several
+//! disk reads: to look up the id, to fetch the transfer from the journal, and to check that it hasn't already been
+//! resolved. Every replica would perform those reads, and couldn't apply any other entry in the meantime.
 //!
 //! Invariants
 //! * A lookup either misses, or returns the same result as the disk would. The cache is empty after a restart.
-//! * A lookup returns either all transfers (*legs*) of a transaction's hold, or none. The legs are resolved together. A
-//!   hold is found by its first leg, which is also the first leg to be evicted.
+//! * A transaction's *hold* consists of one or more pending transfers (*legs*). Looking up a hold returns either all of
+//!   its legs or none. This is because the legs are always resolved together, and because the cache finds a hold
+//!   through its first leg, which is evicted before the others.
 
 use jangbu_ledger::{EventKind, EventNumber, HashKey, IdHash, LegRange, Sealed, StepKey, Transfer, TransferId};
 

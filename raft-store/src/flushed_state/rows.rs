@@ -1,13 +1,16 @@
-//! Writes and reads the state's auxiliary tables: overdraft limits, the text of accounts, refunded sums, closed
-//! accounting periods, and the names of callers (*authors*).
+//! Writes and reads the state's auxiliary tables: overdraft limits, account references and memos (*text*), refund
+//! totals, closed accounting periods, and the names of callers (*authors*).
 //!
 //! Invariants
-//! * Rows of text, refunds and authors are immutable, and a reader ignores rows from flushes later than its own view.
-//! * Rows of limits and of closed periods are overwritten, like account pages, so they are read only while no flush
-//!   runs.
-//! * Each refunded transfer of a transaction step also has a copy of its newest refund's row. So one seek finds all
-//!   refunded sums of a step, however many refunds there were. The copy is overwritten by each refund, and a reader
-//!   that finds it newer than its own view reads the refund's row instead.
+//! * Text, refund and author rows are immutable. A reader sees the state as of one flush, and ignores rows that were
+//!   written by later flushes.
+//! * Overdraft limits and closed periods are overwritten in place, like account pages. They are therefore never read
+//!   while a flush is running.
+//! * Each refund row stores the total refunded so far. If the refunded transfer belongs to a transaction step, the
+//!   latest total is also stored in a summary row. A step's summary rows are adjacent, so one seek finds the totals for
+//!   all of its transfers, however many refunds there were.
+//! * A summary row is overwritten by later refunds. If a reader finds a summary row from a later flush than its own, it
+//!   falls back to the immutable refund rows.
 //!
 //! Not here: the keys of these tables (`schema.rs`), and their changes since the last flush (`ledger`'s Books).
 

@@ -1,20 +1,22 @@
-//! The on-disk index of transaction steps: maps a step's key to its transfers (*legs*), or to its stored refusals.
+//! The on-disk index of transaction steps: maps a step's key to the transfers that the step booked (its *legs*), or to
+//! its refused attempts.
 //!
-//! The index consists of sorted runs with Bloom filters (`runs.rs`).
+//! A step's *key* is the identifier under which the step is stored. All attempts at a step share the same key. The
+//! index consists of sorted runs with Bloom filters (`runs.rs`).
 //!
 //! ```text
-//! key -> filter of each run of steps -> a page of the run ─┬─► the place of the legs -> pages of the journal
+//! key -> filter of each run of steps -> a page of the run ─┬─► position of the legs  -> pages of the journal
 //!                                                          └─► "refused"             -> the row of the last attempt
 //! ```
 //!
 //! Invariants
-//! * A key has at most two index entries across all runs: one for its first refusal, and one for its legs. So repeated
-//!   attempts can't overfill a page.
-//! * Legs take precedence over refusals, which are always older.
-//! * A refusal's row is immutable. It includes the log index of its flush, so a reader can ignore rows of later
-//!   flushes.
+//! * A key appears in the index at most twice: it is added when the step is first refused, and when the step is booked.
+//!   Further refusals aren't indexed, so repeated attempts can't overfill a page.
+//! * If a step was both refused and booked, a lookup returns the legs, because the booking is always more recent.
+//! * Each refusal is stored in an immutable row, with the applied log index of the flush that wrote it. A reader uses
+//!   that index to ignore rows that are newer than its own view of the state.
 //! * A call reads each page at most once.
-//! * A hash only narrows the search: the key is compared in full.
+//! * The index stores hashes of keys. Hashes can collide, so each match is confirmed by comparing the full key.
 //!
 //! Not here: which keys a step needs (`step_lookup.rs`).
 

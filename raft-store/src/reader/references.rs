@@ -1,8 +1,9 @@
-//! Finds accounts and transfers by their `reference`, a text that the client chooses, using a hash index.
+//! Finds accounts and transfers by their `reference` (a string that the client chooses), using a hash index.
 //!
 //! Invariants
-//! * A hash only narrows the search: each candidate record is compared with the whole filter.
-//! * Each step of a search does a bounded amount of work, however many records share a reference.
+//! * Hashes can collide, so each record that the index returns is checked against the query's whole filter, including
+//!   the reference.
+//! * A search proceeds in chunks of bounded size, however many records share a reference.
 
 use std::ops::Range;
 

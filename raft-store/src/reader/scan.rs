@@ -1,9 +1,11 @@
 //! Scans the journal (the history of balance changes) for transfers and change events that match a filter.
 //!
 //! Invariants
-//! * A page of results never splits a chain of linked change events, unless the first chain alone has more text than
-//!   fits into a page. The transfers of one transaction step count as a chain, and so do the expiries of one hold's
-//!   transfers.
+//! * A page of change events doesn't end in the middle of a *chain*, a group of events that took effect atomically.
+//!   Linked transfers form a chain, as do the transfers that one transaction step books. When a transaction's hold
+//!   expires, the resulting expiry events also form a chain.
+//! * There is one exception. The total size of the strings in a page (references, memos and names) is limited. If the
+//!   first chain exceeds that limit by itself, the chain is split across pages.
 
 use jangbu_ledger::{
     Amount, Author, ChangeEventsFilter, Cursor, EventNumber, EventsStart, JournalEvent, QueryFilter, Side, Transfer,

@@ -1,10 +1,10 @@
 //! Scrubs the state and its newest snapshot: verifies their checksums in small steps, so that the caller can limit the
 //! rate.
 //!
-//! A pass first checks that no file is missing, because a deleted file stays readable while it is open. It then checks
-//! the snapshot's files against its manifest, and the state's values against their checksums. The snapshot and the
-//! state share most SST files, but both checks are needed: only the former covers every byte of a file, and only the
-//! latter covers files that are newer than the snapshot.
+//! A pass first checks that no file is missing, because reads alone wouldn't reveal this: a deleted file stays readable
+//! while it is open. The pass then checks the snapshot's files against its manifest, and the state's values against
+//! their checksums. The snapshot and the state share most SST files, but both checks are needed: only the file check
+//! covers every byte of a file, and only the value check covers files that are newer than the snapshot.
 //!
 //! Invariants
 //! * A pass terminates even while the state grows, because it covers only the files and key ranges that already

@@ -1,8 +1,9 @@
 //! Serves queries for transactions: a transaction's state and refunds, its steps, and the transfers that they booked.
 //!
 //! Invariants
-//! * A transaction's state, sums and list of steps are consistent as of one log index.
-//! * A page of results never splits a step. Its cursor is the event number at which the next step begins.
+//! * A transaction's state, totals and list of steps are consistent as of one log index.
+//! * A page of results never ends in the middle of a step. The page's cursor is the event number at which the next step
+//!   begins.
 
 use jangbu_ledger::{
     Amount, BookedStep, EventNumber, ItemTotal, Leg, LegRange, LegRole, Name, Step, StepKey, StepKind, StepRecord,

@@ -1,7 +1,7 @@
 //! Summarizes a surviving node's log for a disaster recovery: which entries are known to be committed, and what the
 //! membership is.
 //!
-//! A [`History`] does no I/O, so a recovery can compute its result before it changes anything.
+//! A [`History`] doesn't perform I/O, so a recovery can compute its result before it changes anything.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -1,4 +1,4 @@
-//! Reads an index run: all of it for a merge, or the key-value pairs between two bounds for a query.
+//! Iterates over the key-value pairs in a sorted index run. A merge reads the whole run, and a query reads a range.
 
 use jangbu_raft_log::error::StoreError;
 

@@ -1,19 +1,20 @@
-//! The Bloom filter of an index run of transfer ids or step keys (`runs.rs`). It takes two bytes per key, and reads one
-//! cache line per probe.
+//! The Bloom filter for a sorted run in the index of transfer ids or of transaction steps (`runs.rs`). The filter takes
+//! two bytes per key, and each probe reads one cache line.
 //!
 //! ```text
-//! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each for an equal range of hashes
-//! in memory       ■■■■■■■■ □□□□□□□□                        the chunks within the budget, each read at its first probe
+//! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each covers an equal range of hashes
+//! in memory       ■■■■■■■■ □□□□□□□□                        chunks that fit the budget, loaded when first probed
 //! ```
 //!
-//! Filters are loaded lazily, so startup reads none. New ids that increase over time load none either, because the
-//! runs' id ranges already exclude them. Lookups and retries of stored ids do load filters. Once the memory budget is
-//! used up, probes read their pages in a batch through the engine's block cache.
+//! Filters aren't read at startup. They are loaded on demand, in chunks of several pages. If clients use increasing
+//! ids, new transfers don't need the filters at all, because a new id lies outside the id range of every run. Looking
+//! up or retrying a stored id does load them. Once the memory budget is used up, the remaining pages are read in
+//! batches through the engine's block cache whenever they are needed.
 //!
 //! Invariants
 //! * A page is identical in memory and on disk, so caching changes only the cost of a probe, never its result.
 //!
-//! Not here: which runs get the memory (`catalogue.rs`).
+//! Not here: how the memory budget is divided among the runs (`catalogue.rs`).
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,22 +1,25 @@
-//! Merges index runs (LSM compaction): four runs of a level become one of the next, in bounded steps after the flushes.
+//! LSM compaction for the secondary indexes: merges four sorted runs at one level into a single run at the next level.
+//! Merges are incremental, and advance by a bounded *step* after each flush.
 //!
 //! ```text
 //! level 0   ■ ■ ■ ■   ->   level 1   ■■■■ …   four of those   ->   level 2 …
 //! ```
 //!
 //! Each level has at most one merge in progress. After a flush of n key-value pairs, every merge advances by at least
-//! 1.25 n pairs (`step_pairs`), so it finishes before its level has four more runs. A level therefore has at most seven
-//! runs, and the work after a flush is bounded, however long the history is. Larger steps would only delay the entries
-//! that wait for the next flush.
+//! 1.25 n pairs (`step_pairs`), so a merge finishes before four more runs arrive at its level. A level therefore
+//! normally has at most seven runs, and the work after a flush is bounded, however long the history is. Larger steps
+//! would only delay the entries that wait for the next flush.
 //!
-//! A restart discards the progress of each merge, and a large merge may span months of traffic. To catch up, a merge
-//! doubles its step for each run that its level has beyond seven.
+//! A restart discards any merges in progress. A large merge can take months, so starting it again may cause runs to
+//! pile up at its level. If a level has more than seven runs, its merge takes larger steps to catch up: twice the usual
+//! size with eight runs, four times with nine, and so on, up to 64 times.
 //!
 //! A merge writes its output to separate files, which are ingested when the merge finishes. The engine never rewrites
 //! them.
 //!
 //! Invariants
-//! * A crash during a merge leaves no output. A crash just after a merge leaves a run that the catalogue doesn't list.
+//! * A crash during a merge doesn't leave any output behind. A crash just after a merge leaves a run that isn't yet in
+//!   the *catalogue* (the list of live runs), and that run is deleted at startup.
 //! * The inputs of a merge are deleted only when the on-disk catalogue no longer lists them, and no reader uses them.
 //! * A merge neither adds nor loses a pair.
 //!

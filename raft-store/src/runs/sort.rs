@@ -1,11 +1,12 @@
 //! Sorts the key-value pairs of a flush in linear time (radix sort), before they become index runs.
 //!
 //! Two stable passes sort by the highest 22 bits in which the keys differ. A comparison sort then orders the pairs that
-//! share those bits. These are a few hashes, or all pairs of one account, and are mostly in order already.
+//! share those bits. That sort is cheap: each such group is typically either a few hashes, or one account's pairs,
+//! which are mostly in order already.
 //!
 //! Invariants
 //! * The order is that of [`Pair`]: by key, then by value.
-//! * Keys that were chosen to collide cost no more than sorting by comparison.
+//! * Even if an attacker chooses colliding keys, the cost is no worse than that of a comparison sort.
 //!
 //! Not here: merging sorted runs (`merge.rs`).
 

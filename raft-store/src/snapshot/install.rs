@@ -4,8 +4,8 @@
 //!
 //! Invariants
 //! * The new state is opened and compared with its manifest before `CURRENT` points to it.
-//! * A crash before the rename of `CURRENT` leaves the old state in use, and a crash after it leaves the new state. The
-//!   next startup removes the unused state.
+//! * A crash before the rename of `CURRENT` leaves the old state in use, and a crash after the rename leaves the new
+//!   state in use. The next startup removes the unused state.
 //! * A snapshot is refused if it belongs to another cluster or group, or is older than the applied state.
 //!
 //! Not here: receiving the snapshot (`receive.rs`).

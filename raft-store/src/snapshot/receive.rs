@@ -9,9 +9,9 @@
 //! Invariants
 //! * A received snapshot is opened, read and compared with its manifest before it is acknowledged. If it is invalid, it
 //!   is refused, and the replica keeps its state.
-//! * The suffix `.part` is removed only after the file has matched its checksum and was synced.
+//! * The suffix `.part` is removed only after the file has been verified against its checksum and synced.
 //! * If the durable log or state already covers the snapshot, the sender is told so, and nothing is transferred.
-//! * A snapshot with a version that this binary doesn't support stops the replica, which can no longer follow the
+//! * If this binary doesn't support the snapshot's version, the replica stops, because it can no longer follow the
 //!   cluster.
 //! * Files from an interrupted attempt are reused only if the manifest is identical, and are verified again.
 //!

@@ -9,9 +9,12 @@
 //! The replacement may be older than the corrupt state, because the log supplies the entries that follow it.
 //!
 //! Invariants
-//! * `replacement/` appears by one rename, once it is verified and durable. After a crash, each step can be repeated.
+//! * `replacement/` is created by an atomic rename, and only after the snapshot is verified and durable. After a crash,
+//!   each step can be repeated.
 //! * The corrupt state is deleted only after its replacement has loaded.
-//! * The vote never decreases. The log loses only entries that the replacement contains or contradicts.
+//! * The node's Raft vote never moves backwards.
+//! * A log entry is removed only if the replacement already includes it, or if it conflicts with the replacement's
+//!   committed history.
 //!
 //! Not here: which peer is trusted, and fetching its snapshot (`node/src/repair.rs`).
 

@@ -1,14 +1,16 @@
-//! Lists an account's *open holds*: its pending transfers that haven't been posted, voided or released by expiry.
+//! Lists an account's *open holds*: its pending transfers that haven't yet been posted, voided or expired.
 //!
 //! There is no index of holds by account, so the search reads the account's history, newest first. To stop early, it
-//! tracks an upper bound on the total of the older open holds, and stops when that bound reaches zero:
+//! tracks an upper bound on the total amount of the open holds that it hasn't reached yet, and stops when that bound
+//! reaches zero:
 //! * The bound starts at the account's pending balance, and each open hold that is found reduces it.
-//! * The bound is also capped by the pending balance just after the current event, because every older open hold was
-//!   open at that time too. This lets later pages stop early, although they skip the holds of earlier pages.
+//! * At each event, the bound is also capped at the pending balance that the account had just after that event. Any
+//!   older hold that is still open must have been part of that balance. The cap matters for later pages of results:
+//!   they never see the holds on earlier pages, so subtraction alone wouldn't bring the bound to zero.
 //!
 //! Invariants
 //! * A page lists the holds that were open at the log index that it reports, despite concurrent writes and flushes.
-//! * A page examines the account's events in memory, and at most [`EXAMINED_MAX`] events on disk.
+//! * To fill a page, the search examines the account's events in memory, and at most [`EXAMINED_MAX`] events on disk.
 //! * A hold of amount 0 is never listed, because the pending balance doesn't reveal whether such a hold exists.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
