@@ -1,4 +1,4 @@
-//! Decides what each caller may do: the roles that an RPC requires, the granted ledgers, and the request rate.
+//! Decides what each caller may do: which RPCs it may call, which ledgers it may access, and at what rate.
 //!
 //! ```text
 //! certificate or token ─► credentials ─► Grant (name, roles, ledgers) ─► required_roles ─► the call's Authorization
@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //! * Deny by default: an RPC that is neither in `operations.rs` nor in the table here is refused to every caller.
-//! * A call is refused before its message is read. Only the roles and ledgers that a write's contents require are
-//!   checked later, once the write is decoded. In both cases a refused call has no effect.
+//! * A call is authorized before its message is read. The contents of a write may require further roles or access to
+//!   particular ledgers, so a write is checked again once it is decoded. A call that fails either check has no effect.
 //! * Without TLS, callers can't be authenticated, and every caller may do everything: see `tls.mode` in `config.rs`.
 //!
 //! Not here: whether a certificate or a token is valid (`credentials.rs`), reading them from a call

@@ -1,8 +1,8 @@
 //! Detects clock skew by comparing this node's wall clock with those of its peers.
 //!
-//! A leader whose clock jumps forward by an hour would expire pending transfers an hour too early. So *log time*, which
-//! timestamps log entries, follows a node's wall clock only if a majority confirms that clock. Nodes exchange clock
-//! readings periodically (`group/digests.rs`), and each node evaluates its own clock:
+//! A leader whose clock jumps forward by an hour would expire pending transfers an hour too early. To prevent that,
+//! *log time* (the source of log entries' timestamps) follows a node's wall clock only if a majority confirms that
+//! clock. Nodes exchange clock readings periodically (`group/digests.rs`), and each node evaluates its own clock:
 //!
 //! ```text
 //! a majority, including this node, agrees with it   log time follows the clock (`log_time.rs`)
@@ -12,9 +12,10 @@
 //!
 //! Invariants
 //! * Only a majority can declare a clock wrong. If no majority agrees on a time, all nodes continue.
-//! * A wrong clock that was never confirmed remains wrong while peers are unreachable, because they are assumed to
-//!   still have the majority's time. If all remaining nodes have such a clock, writes stop until one clock is corrected
-//!   (decision 0022).
+//! * If a node's clock was declared wrong, and no majority has confirmed it since the process started, the node can't
+//!   timestamp entries. Losing contact with its peers doesn't change that: the node assumes that unreachable peers
+//!   still agree with the last known majority. If all remaining nodes are in this state, writes stop until one of their
+//!   clocks is corrected (decision 0022).
 //! * Only timestamping depends on the clock. A node with a wrong clock still votes, replicates and serves clients.
 //!
 //! Not here: how log time advances (`log_time.rs`), and the order of entries, which doesn't depend on clocks

@@ -1,9 +1,9 @@
 //! The configuration: every setting with its unit, its bounds and the reason for its default.
 //!
-//! A setting comes from the configuration file (TOML), then from the environment (`JANGBU__SECTION__KEY`), then from
-//! flags; later ones win. Unknown keys are refused: a misspelt setting would silently have no effect.
+//! Flags override environment variables (`JANGBU__SECTION__KEY`), which override the configuration file (TOML). Unknown
+//! keys are rejected, because a misspelt setting would otherwise be silently ignored.
 //!
-//! Not here: the command line (`main.rs`), what the store does with its sections (`raft-store`).
+//! Not here: the command line (`main.rs`), how the storage settings are used (`raft-store`).
 
 pub mod oidc;
 

@@ -1,11 +1,11 @@
-//! Verifies callers' credentials: certificates of this cluster, API tokens, and the JWTs of OIDC providers.
+//! Verifies callers' credentials: certificates issued for this cluster, API tokens, and JWTs from OIDC providers.
 //!
 //! Invariants
 //! * A credential that expires, is revoked or is suspended also stops working on open connections and streams.
-//! * After a node starts, it accepts no changes from callers with API tokens until it has caught up with the log.
-//!   Reads, and callers with other credentials, never wait for that.
-//! * If a caller sends a token, only the token authenticates it, and its certificate is ignored. An invalid token is an
-//!   error.
+//! * A node that has just started may not know yet that an API token was revoked. If a call uses an API token and would
+//!   change something, it therefore waits until the node has caught up with the log. Reads, and calls with other
+//!   credentials, don't wait.
+//! * If a caller sends a token, the caller's certificate is ignored. If the token is invalid, the call fails.
 //!
 //! Not here: signatures of certificates (`transport`), the formats (`proto::identity`, `proto::token`), how tokens are
 //! created and revoked (`group/administration.rs`), the keys and rules of providers (`oidc.rs`).

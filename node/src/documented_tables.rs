@@ -1,7 +1,8 @@
 //! Generates the documentation's tables of roles, statuses and limits, and tests that the pages are up to date.
 //!
 //! A page marks each table with a line `<!-- generated: NAME … -->` above it, and a line `<!-- end -->` below it. The
-//! command in [`UPDATE`] rewrites what is between them. Each page has one test, because tests run in parallel.
+//! command in [`UPDATE`] rewrites what is between them. There is only one test per page, because tests run in parallel
+//! and must not write to the same file.
 //!
 //! Not here: the help pages (`docs/site/add_help.py`).
 

@@ -1,13 +1,13 @@
 //! The interfaces between a node and the outside world: network, clock, randomness and disk.
 //!
 //! Everything that differs between a real machine and a simulated one is behind these interfaces, so that the simulator
-//! runs the code that ships. Timers need no interface: they are always `tokio::time`, which a simulation can advance.
+//! runs the production code. Timers need no interface: they are always `tokio::time`, which a simulation can advance.
 //!
 //! Invariants
 //! * The system clock and the operating system's randomness are read in this file and nowhere else in this crate
 //!   (`clippy.toml` names the replacements).
 //!
-//! Not here: the disk's own interfaces (`raft-store`), which [`StoreEnv`] only carries.
+//! Not here: the definitions of the disk interfaces (`raft-store`), which [`StoreEnv`] merely bundles.
 
 use std::{
     sync::{Arc, atomic::AtomicU64},

@@ -1,4 +1,4 @@
-//! Error types: errors of one call, and fatal errors of the node.
+//! Error types: errors that fail a single call, and fatal errors that stop the node.
 //!
 //! Not here: the mapping to gRPC codes (`api/status.rs`). A refusal by the accounting rules is a status, not an error.
 

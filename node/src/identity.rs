@@ -1,12 +1,13 @@
-//! This node's identity: its node id, its cluster, and its *incarnation*, which is a random id of its data directory.
+//! This node's identity: its node id, its cluster, and its *incarnation*, a random id that identifies the node's data
+//! directory.
 //!
-//! The identity is stored in the data directory (`raft-store/log/src/identity.rs`). A new directory has an incarnation
-//! but no cluster. The node gets its cluster when a cluster is initialized on it, or when a peer's call is addressed to
-//! this incarnation.
+//! The identity is stored in the data directory (`raft-store/log/src/identity.rs`). A new directory has an incarnation,
+//! but doesn't belong to a cluster yet. The cluster id is set when an operator initializes a cluster on this node, or
+//! when the node receives a peer's call that is addressed to this incarnation.
 //!
 //! Invariants
-//! * A node joins only one cluster, and only once. A wiped directory has a new incarnation, which the cluster refuses
-//!   under the old node id.
+//! * A node joins only one cluster, and only once. Wiping the data directory gives the node a new incarnation, so the
+//!   cluster won't accept the node again under its old node id.
 //!
 //! Not here: the identity that peers must prove (`peers/envelope.rs`), certificates (`tls.rs`).
 

@@ -4,9 +4,10 @@
 //! * Every request on the client port, and every forwarded request, carries an [`Authorization`].
 //! * Only a node can call the peer port, and only a cluster member can make a call on behalf of another caller.
 //! * The peer port serves only `cluster.v1.Peer`, `Identify` and `FORWARDED_CALLS`.
-//! * A read replica may make only `READ_REPLICA_CALLS`. Its certificate identifies it as a read replica, regardless of
-//!   the membership.
-//! * The peer port refuses a removed or unknown node before reading its message, which may be large.
+//! * A read replica may make only `READ_REPLICA_CALLS`. The caller's certificate, not the cluster's membership,
+//!   determines whether the caller is a read replica.
+//! * If the caller is a removed or unknown node, the peer port refuses the call before reading the message, which may
+//!   be large.
 //!
 //! Not here: the client ports (`client_gate.rs`), what a caller may do (`authorization.rs`).
 

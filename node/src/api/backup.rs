@@ -1,4 +1,4 @@
-//! Streams this node's newest snapshot and its Raft log to a backup client. A peer that repairs its state also
+//! Streams this node's newest snapshot and its Raft log to a backup client. A peer that is repairing its state also
 //! downloads the snapshot this way.
 //!
 //! ```text
@@ -15,11 +15,13 @@
 //! * Only applied entries are sent, so every entry in a backup is committed.
 //! * The log is sent without a gap. The call fails if needed entries were purged, or if this log has a different entry
 //!   at the index of the client's last entry.
-//! * A stream ends with the status OK only if it has succeeded, however late the client reads it.
-//! * A client that makes no progress is disconnected, because the snapshot that it reads occupies disk space.
-//! * While a client reads a snapshot, the next snapshot is postponed, because it would purge the entries that the
-//!   client needs next.
-//! * A purge retains the entries that a client of the log hasn't received yet, as long as the disk has room for them.
+//! * A stream ends with the status OK only if the call has succeeded. A slow client can't miss an error.
+//! * A client that makes no progress is disconnected, because it would otherwise keep the snapshot's disk space from
+//!   being freed.
+//! * While a client is reading a snapshot, the node postpones taking a new one. A new snapshot would trigger a purge of
+//!   the log entries that the client needs next.
+//! * While a client is reading the log, a purge retains the entries that the client hasn't received yet, within the
+//!   limits on the log's size (`group/snapshot_schedule.rs`).
 //! * Data that was read after the caller's credential expired or was revoked is never sent.
 //!
 //! Not here: when a snapshot is taken (`group/snapshot_schedule.rs`), where a backup is stored (`ops`).

@@ -1,6 +1,6 @@
 //! Refuses a client's request if it specifies a cluster id other than this node's (`jangbu_proto::cluster_id`).
 //!
-//! The check runs after authorization, so its refusal reveals the cluster's id only to an authorized client.
+//! The check runs after authorization, because the error message reveals this cluster's id.
 //!
 //! Not here: the same check between nodes (`peers/envelope.rs`).
 

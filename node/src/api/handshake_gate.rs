@@ -1,7 +1,7 @@
 //! An adapter that lets the concurrency limit throttle TLS handshakes on the client ports.
 //!
-//! Not here: when and how much handshakes are throttled (`limits/concurrency.rs`), and how connections are queued
-//! meanwhile (`lib/transport/src/accept_queue.rs`).
+//! Not here: when and how much handshakes are throttled (`limits/concurrency.rs`), and how connections are queued in
+//! the meantime (`lib/transport/src/accept_queue.rs`).
 
 use std::{sync::Arc, time::Duration};
 

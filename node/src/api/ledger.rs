@@ -1,4 +1,4 @@
-//! gRPC's `jangbu.v1.Ledger`: decodes requests, calls the [`LedgerService`] and encodes its responses.
+//! The `jangbu.v1.Ledger` gRPC service: decodes requests, calls the [`LedgerService`] and encodes its responses.
 //!
 //! Not here: what the operations do (`service.rs`), the streams (`ledger/submit.rs`, `ledger/histories.rs`).
 

@@ -1,7 +1,8 @@
-//! gRPC's `cluster.v1.Operator`: the administrative calls of the `jangbu` command.
+//! The `cluster.v1.Operator` gRPC service, which handles administrative calls from the `jangbu` command.
 //!
-//! The service runs on the client port. A follower forwards calls that need the leader to the leader's peer port. That
-//! port serves only those calls of this service, and `Identify` (`authentication.rs`).
+//! The service runs on the client port. If only the leader can carry out a call, a follower forwards the call to the
+//! leader's peer port. Apart from these forwarded calls and `Identify`, the service isn't available on the peer port
+//! (`authentication.rs`).
 //!
 //! Not here: the rules for changing a membership (`group/membership.rs`), the audit trail (`group/administration.rs`).
 

@@ -1,4 +1,4 @@
-//! Maps the errors of calls to gRPC statuses. Their details are those of `google.rpc` (`proto::reason`).
+//! Converts call errors to gRPC statuses, using the standard `google.rpc` error details (`proto::reason`).
 
 use jangbu_proto::reason;
 use tonic::{Code, Status};

@@ -1,5 +1,5 @@
-//! Generates the documentation's tables of limits. Each number comes from the enforced constant, or a setting's
-//! default.
+//! Generates the documentation's tables of limits. Each number comes from the constant that the code enforces, or from
+//! a setting's default.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Generates the documentation's tables of which roles may make each call, and create each kind of account or transfer.
+//! Generates the documentation's role tables, which show the roles required to make each call and to create each kind
+//! of account or transfer.
 
 use jangbu_ledger::TransferFlags;
 use jangbu_proto::identity::{Role, Roles};

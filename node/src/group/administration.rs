@@ -1,23 +1,24 @@
 //! Performs administrative actions, and records them in the audit trail, which is replicated through the log.
 //!
-//! A change of tokens, quotas, the suspension or the cluster version is one log entry, which also produces its audit
-//! record. Other actions, such as a membership change, are recorded by separate entries called *notes*, usually one
-//! before the action and one after it:
+//! Changing a token, a quota, the list of suspended callers or the cluster version takes a single log entry. Applying
+//! that entry also produces the audit record. Other actions, such as a membership change, are recorded by separate
+//! entries called *notes*, usually one before the action and one after it:
 //!
 //! ```text
 //! operator ─► leader ─► note: requested ─► the action (`membership.rs`, …) ─► note: outcome
 //! ```
 //!
-//! A cluster below version 2 has no audit trail, and writes no notes.
+//! A cluster below version 2 has no audit trail, and doesn't write notes.
 //!
 //! Invariants
 //! * A membership change, or a leadership transfer by an operator, runs only after its request is recorded. The
 //!   creation of a cluster is recorded afterwards, because no log exists before it.
-//! * An action on one node (drain, snapshot) and a read of the whole state (backup, export) are recorded if a quorum
-//!   commits the note in time. Otherwise they run without a note, because they may be needed when the quorum is lost.
-//!   They don't run if the cluster refuses the note, which is how a lagging node learns that the caller is suspended.
-//! * A change of tokens or quotas is first validated against the state, and isn't proposed if it would be refused. So
-//!   the limits on a tenant's tokens also limit the administrative entries that the tenant can cause.
+//! * Actions on a single node (drain, snapshot) and reads of the whole state (backup, export) may be needed when the
+//!   quorum is lost. If their note isn't committed in time, they therefore run anyway.
+//! * If the cluster explicitly refuses such a note, the action doesn't run. The cluster refuses a note only if the
+//!   caller is suspended, which a lagging node may not know yet.
+//! * A change of tokens or quotas is first validated against the state, and isn't proposed if it would be refused. A
+//!   tenant that has reached its token limit therefore can't fill the log with refused changes.
 //! * The cluster version is raised only when every member reports that its binary supports the new version. Read
 //!   replicas are exempt: a read replica with an older binary stops, and must be replaced.
 //!

@@ -1,16 +1,18 @@
 //! Measures the backup lag: the age of the oldest change that a backup hasn't reported as stored.
 //!
 //! A backup reports the index of the last entry that it has stored, and each node searches its own log for the first
-//! change after that index. So every node can report the lag, even if the backup's process has died.
+//! change after that index. Every node can therefore report the lag, even if the backup process has died.
 //!
-//! Every backup records its index in the replicated state, when it finishes or every few minutes. A continuous backup
-//! also reports to each node every few seconds. Those reports are kept only in memory.
+//! A one-off backup records that index in the replicated state when it finishes, and a continuous backup does so every
+//! few minutes. A continuous backup also reports directly to each node every few seconds, but the nodes keep those
+//! reports only in memory.
 //!
 //! Invariants
 //! * Only entries that can affect accounts, transfers, tokens or quotas count as changes. Entries for elections,
-//!   memberships, the cluster version and audit notes don't count. A backup's report is itself an audit note, so it
-//!   causes no new lag.
-//! * If the search reaches an entry that was already purged, the lag counts from the time of the backup's last record.
+//!   memberships, the cluster version and audit notes don't count. The entry that records a backup's index is itself an
+//!   audit note, so it doesn't create new lag.
+//! * If the search reaches an entry that was already purged, the lag is measured from the time when the backup last
+//!   recorded its index.
 //!
 //! Not here: recording a backup's report (`administration.rs`).
 

@@ -2,17 +2,18 @@
 //! than the election timeout.
 //!
 //! An election needs four disk syncs in sequence: the candidate and then its voters store the vote, and both do so
-//! again once the candidate has won. On slow disks, a new campaign would interrupt every election. So a node delays its
-//! campaign:
+//! again once the candidate has won. On slow disks, a new campaign would interrupt every election. A node therefore
+//! delays its campaign:
 //!
-//! * after a failed election, for a time that doubles with each further term without a commit;
-//! * after a slow sync during an election, for as long as the next node may need for its own sync;
+//! * after a failed election, for a period that doubles with each term in which nothing is committed;
+//! * after a slow sync during an election, to give the next node in the sequence time for an equally slow sync;
 //! * after stepping down, so that it doesn't regain the leadership before its successor is ready.
 //!
 //! Invariants
 //! * No delay exceeds `DELAY_MAX`, and the node still grants votes during a delay.
 //! * The first election after a leader's failure isn't delayed, and a commit resets the backoff.
-//! * A failed pre-vote doesn't increase the backoff, because it doesn't change the term. A granted vote does.
+//! * A failed pre-vote doesn't increase the backoff, because it doesn't change the term. Granting a vote in a new term
+//!   does increase it.
 
 use std::{sync::Arc, time::Duration};
 

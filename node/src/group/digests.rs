@@ -1,16 +1,18 @@
 //! Detects a replica whose state has diverged, by comparing its state digests (checksums) with those of the voters.
 //!
 //! Every replica records a digest of its state at the same log indexes. This node periodically fetches the other
-//! voters' digests, and compares them at the newest index that it shares with any of them. The replies also carry each
-//! voter's clock, disk space and log position, which this task passes to other modules.
+//! voters' digests, and compares digests at the newest index for which both this node and at least one other voter have
+//! a digest. The replies also carry each voter's clock, disk space and log position, which this task passes to other
+//! modules.
 //!
-//! Learners are polled too, for a different reason. If a learner was used to recover the cluster under a new id, it
-//! refuses the call, and that refusal stops this node (`stop_notice.rs`).
+//! Learners are polled too, for a different reason. A disaster recovery may have turned a learner into a new cluster,
+//! with a new cluster id. That node then refuses the poll, which tells this node that its cluster has been replaced and
+//! that it must stop (`stop_notice.rs`).
 //!
 //! Invariants
-//! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from its own: its process
-//!   exits, and doesn't start again until its state is rebuilt. A learner counts itself as one more voter when it
-//!   computes that majority.
+//! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from the replica's own.
+//!   Fencing means that the process exits, and refuses to start again until the state has been rebuilt. A learner
+//!   counts itself as one more voter when it computes that majority.
 //! * If digests differ but no majority contradicts this replica, the replica logs an error and keeps running.
 //!
 //! Not here: computing the digest (`ledger`), fencing (`raft-store`), and evaluating the clocks (`clock_skew.rs`) and

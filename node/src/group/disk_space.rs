@@ -6,24 +6,26 @@
 //! disk   | used | room | reserve for open pending transfers | margin |
 //! ```
 //!
-//! Each open pending transfer will write one more change event when it is posted, is voided or expires, and that must
-//! remain possible when the disk is nearly full. The *reserve* is the space for those events. The *margin* covers what
-//! is written before the next report. A disk is *low* when its free space is less than the reserve plus the margin.
+//! Posting, voiding or expiring a pending transfer writes one more change event, and must remain possible when the disk
+//! is nearly full. The *reserve* is the space set aside for those events. The *margin* allows for the data that is
+//! written between two reports. A disk is *low* when its free space is less than the reserve plus the margin.
 //!
-//! Capturing a transaction's hold may book additional transfers, such as fees (*splits*). They have no reserve, because
-//! a hold doesn't declare them. On a low disk they may use half of the margin, so that holds can still be captured.
+//! Capturing a transaction's hold may book additional transfers, such as fees (*splits*). No space is reserved for
+//! splits, because a hold doesn't declare them in advance. When a disk is low, splits may use half of the margin
+//! instead, so that holds can still be captured.
 //!
 //! Invariants
-//! * No request is refused while a quorum has space. A node whose own disk is full stops when a write fails, and the
-//!   other nodes continue.
+//! * Requests aren't refused for lack of space as long as a quorum has space. A node whose own disk is full stops when
+//!   a write fails, and the other nodes continue.
 //! * A node that has never reported, or can't measure its disk, is assumed to have space.
 //! * The last report of an unreachable node stays valid, because the node may have stopped with a full disk.
-//! * New pending transfers count from the moment they are admitted. Otherwise the transfers that are admitted between
-//!   two reports could exceed the margin.
-//! * Splits also count from the moment they are admitted. A report implies a maximum length of the journal of change
-//!   events, so the events that any node has booked since the report count too.
-//! * An event occupies disk space only once it is flushed. So on a low disk, the space that unflushed events will need
-//!   counts as used.
+//! * Space is reserved for a new pending transfer as soon as its request is admitted. Otherwise the transfers admitted
+//!   between two reports could need more space than the margin provides.
+//! * On a low disk, splits are also counted as soon as they are admitted. Each report states how many change events the
+//!   disk can hold in total. A node compares that limit with the current number of events, so the check includes events
+//!   that were booked through other nodes since the report.
+//! * An event doesn't occupy disk space until it is flushed. On a low disk, the space that unflushed events will need
+//!   is therefore treated as already used.
 //!
 //! Not here: asking the other nodes (`digests.rs`), which requests are refused (`quotas.rs`), purging the log before
 //! the disk is low (`snapshot_schedule.rs`).

@@ -1,8 +1,8 @@
 //! Expires pending transfers whose timeout has passed. The leader proposes an *expiry entry* when one is due.
 //!
-//! Applying must be deterministic, so replicas can't read their clocks to decide what is due. Instead the entry carries
-//! a timestamp, and each replica expires the transfers that are due at that timestamp. A late or duplicate entry, as
-//! from a deposed leader, is harmless: at worst it finds nothing to expire.
+//! Applying an entry must be deterministic, so replicas can't read their clocks to decide what is due. Instead the
+//! entry carries a timestamp, and each replica expires the transfers that are due at that timestamp. A late or
+//! duplicate entry, for example from a deposed leader, is harmless: at worst it finds nothing to expire.
 //!
 //! Not here: which transfers expire and in which order (`ledger`), how many expire in one entry (`raft-store`).
 

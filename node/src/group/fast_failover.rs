@@ -18,7 +18,7 @@
 //!   too early can depose a healthy leader, but can't lose a committed entry.
 //! * One mistaken node can't depose a healthy leader. A node drops the lease only for itself, and a pre-vote needs a
 //!   quorum of nodes that have each dropped the lease or seen it expire.
-//! * A refused connection counts only against the leader and term that were current when the probe began.
+//! * If the leader or the term changes while the node is trying to connect, a refused connection is ignored.
 //!
 //! Not here: elections (openraft), the transfer of the leadership at shutdown (`node.rs`).
 

@@ -1,15 +1,15 @@
 //! Detects a leader that slows the cluster down, whatever the cause, by comparing it with the other voters.
 //!
-//! The leader polls the voters for their status (`condition.rs`) once per election timeout. It should step down in two
-//! cases:
+//! The leader polls the voters for their status (`condition.rs`) once per election timeout. The leader should step down
+//! in two cases:
 //!
-//! * The leader lags persistently: in more than a third of the polls, it hasn't yet synced or applied the entries that
-//!   another voter had already applied at an earlier poll.
+//! * The leader lags persistently: it is behind in more than a third of the polls. The leader is *behind* if it still
+//!   hasn't synced or applied an entry that another voter had already applied at an earlier poll.
 //! * A majority of the voters can't forward requests to the leader, although the leader has no backlog.
 //!
 //! Invariants
-//! * A delay that affects all voters never causes a step-down. Overload, large entries and equally slow disks cause
-//!   such delays.
+//! * The leader never steps down because of a delay that affects all voters, such as one caused by overload, large
+//!   entries or equally slow disks.
 //!
 //! Not here: a leader that can't commit (`watchdog.rs`) or commits slowly (`slow_leader.rs`), the transfer of the
 //! leadership (`step_down.rs`).

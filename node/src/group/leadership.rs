@@ -1,7 +1,7 @@
 //! Publishes this node's view of which node is the leader.
 //!
 //! One task reduces openraft's metrics to a [`Leadership`], which changes only with the term, the leader or the
-//! leader's details. Other tasks watch that value, and so aren't woken by unrelated changes of the metrics.
+//! leader's details. Other tasks watch that value, so unrelated changes in the metrics don't wake them.
 //!
 //! Not here: whether that leader still leads, which only a quorum can confirm (`read_index.rs`, `write/proposer.rs`).
 

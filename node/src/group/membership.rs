@@ -2,29 +2,29 @@
 //! transfers the leadership.
 //!
 //! A node joins as a learner, receives the state, and can be promoted to a voter when it has caught up. Several nodes
-//! can be added or promoted in one change. So a cluster can grow directly from three voters to five, which is useful
+//! can be added or promoted in one change. This lets a cluster grow directly from three voters to five, which is useful
 //! because four voters tolerate no more failures than three.
 //!
 //! Each operation that takes an address first asks the node at that address for its id and its *incarnation*, a random
-//! id of its data directory.
+//! id that identifies the node's data directory.
 //!
 //! Invariants
 //! * A node id is never used twice. Raft couldn't tell the new node from the old one, and would rely on votes and
 //!   entries that were lost with the old one.
-//! * A change of several voters takes two entries (joint consensus). Once the first is committed, the current leader
-//!   proposes the second, even if the caller or the original leader has gone. Until then, a write needs a majority of
-//!   both the old and the new voters.
+//! * Changing several voters at once takes two entries (joint consensus). Once the first is committed, the current
+//!   leader proposes the second, even if the caller or the original leader has gone. Until then, a write needs a
+//!   majority of both the old and the new voters.
 //! * A change that fails after its first entry was proposed has an unknown outcome.
-//! * A leader changes no members before it has committed an entry of its own. After that, no uncommitted change of an
-//!   earlier leader can take effect.
-//! * Before the voters change, each promoted node, a majority of the old voters and a majority of the new voters have
-//!   answered a heartbeat that was sent after the call began. A change without those majorities would stop all writes,
-//!   and couldn't be undone.
+//! * A leader doesn't change the membership until it has committed an entry in its own term. From then on, a change
+//!   that an earlier leader left uncommitted can no longer take effect.
+//! * Before it changes the voters, the leader waits for responses to a fresh heartbeat. It needs responses from a
+//!   majority of the old voters, a majority of the new voters, and every node that is being promoted. If either
+//!   majority were unavailable, the change would stop all writes and couldn't be undone.
 //! * A member's address changes only if that member responds at the new address, and no other process with its id
 //!   responds at the old address. Two processes with one id could vote twice, and so elect two leaders.
 //! * A node's certificate decides whether it is a read replica. A read replica never becomes a voter.
 //!
-//! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a node learns that it was removed
+//! Not here: refusing calls from nodes that aren't members (`peers/envelope.rs`), how a node learns that it was removed
 //! (`stop_notice.rs`).
 
 mod answering;

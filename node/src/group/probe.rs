@@ -3,8 +3,9 @@
 //! A *probe* sends a large message to the other voters, which echo it together with their recent disk sync times. An
 //! echo involves neither Raft nor a disk, so a backlog of entries doesn't delay it.
 //!
-//! Small pings would be misleading. If all links have equally low bandwidth, only the leader's links have a queue, so
-//! the other nodes would look faster. A link that drops excess traffic has no queue at all, and would look healthy.
+//! Small pings would be misleading. If all links have equally low bandwidth, traffic queues up only on the leader's
+//! links, so the other nodes would look faster. Conversely, a slow link that drops excess traffic instead of queueing
+//! it would look healthy.
 //!
 //! Not here: when to probe, and acting on the result (`slow_leader.rs`).
 

@@ -1,9 +1,9 @@
 //! Enforces quotas and the disk space limit: refuses new accounts and transfers before they are proposed to Raft.
 //!
-//! An *event* is one account or transfer in a request. A retried event creates nothing, and must get its usual reply
-//! even at a limit. So if a request may exceed a limit, its ids are looked up first. The keys of transaction steps are
-//! treated likewise (`quotas/steps.rs`). The limit on how many of an OIDC provider's users may write also works like a
-//! quota (`quotas/authors.rs`).
+//! An *event* is one account or transfer in a request. Retrying an event doesn't create anything, so a retry must get
+//! its usual reply even when a limit has been reached. If a request might exceed a limit, the node therefore looks up
+//! the request's ids to tell retries from new events. Transaction steps are looked up in the same way
+//! (`quotas/steps.rs`). This module also limits how many users of each OIDC provider may write (`quotas/authors.rs`).
 //!
 //! ```text
 //! request ─► fits as a whole? ─ yes ─────────────────────────────────────────────────► proposed
@@ -14,18 +14,18 @@
 //! ```
 //!
 //! The node that receives a request checks it against the usage on its own replica. That usage excludes the requests in
-//! flight, and the entries that were committed within [`STALENESS_MAX`] but aren't applied here yet. So a quota can be
-//! exceeded by that much.
+//! flight, and the entries that were committed within [`STALENESS_MAX`] but aren't applied here yet. A quota can
+//! therefore be exceeded by the amount that those requests and entries create.
 //!
 //! Invariants
 //! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.
-//! * A replica that is staler than [`STALENESS_MAX`] admits at most `UNCHECKED_COUNT_MAX` events that count against a
-//!   quota. Further such events wait until the replica has caught up.
+//! * While a replica is more than [`STALENESS_MAX`] out of date, it admits at most `UNCHECKED_COUNT_MAX` events that
+//!   count against a quota. After that, such events wait until the replica has caught up.
 //! * If no quorum has space for a request's new pending transfers, that request is treated as if disk space were low.
-//! * A request of only single-phase transfers, posts and voids takes no lock here while a quorum has disk space,
-//!   unless its caller is an OIDC subject.
-//! * A request's ids are looked up at most twice. The lookups run under the request's own admission permit and
-//!   deadline.
+//! * The common case doesn't take a lock: the request contains only single-phase transfers, posts and voids, a quorum
+//!   has disk space, and the caller isn't an OIDC user.
+//! * A request's ids are looked up at most twice. The lookups count as part of the request for overload control, and
+//!   are subject to its deadline.
 //!
 //! Not here: which events of a request are refused (`quotas/selection.rs`), the values of the quotas
 //! (`raft-store/control/src/quotas.rs`), whether a quorum has disk space (`disk_space.rs`). The reasons for this design

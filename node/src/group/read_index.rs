@@ -8,22 +8,24 @@
 //! reads ─► waiting ─► round: leader confirms with a quorum ─► commit index ─► applied here? ─► answer
 //! ```
 //!
-//! If the leader and one follower are a quorum, as with three voters, a round needs no heartbeats to all followers:
-//! * A follower sends its current vote with its request for the index. A vote for this leader shows that the follower
-//!   still followed it after the round started, so the leader asks no other node.
+//! If the leader and one follower form a quorum, as they do with three voters, the leader doesn't have to send a
+//! heartbeat to every follower:
+//! * When a follower asks for the commit index, it includes its current vote. A vote for this leader proves that the
+//!   follower still recognized the leader after the round started, so the leader doesn't need to ask another node.
 //! * For its own reads, the leader sends a heartbeat to only one follower (`read_confirmer.rs`).
 //!
 //! Rounds also measure staleness. Suppose that a round starts at time t on this node's clock, and returns index R. Then
-//! every entry that was committed before t has an index of at most R. So a state that includes R was up to date at t or
-//! later, and its staleness is at most the time since t. A read reports its staleness by a round whose index is
-//! included in the state that it saw, even if a newer round has finished since. The arrival of a heartbeat gives no
-//! such bound: the heartbeat may have been delayed for a minute, or come from a deposed leader.
+//! every entry that was committed before t has an index of at most R. Any state that includes entry R was therefore up
+//! to date at time t, and its staleness is at most the time since t.
+//!
+//! To compute its staleness, a read must use a round whose index had already been applied to the state that was read. A
+//! newer round may have finished in the meantime, but says nothing about that state. Heartbeats can't be used to bound
+//! staleness: a heartbeat may have been delayed for a minute, or may come from a deposed leader.
 //!
 //! Invariants
 //! * A linearizable read never uses a round that started before the read arrived.
-//! * A round succeeds only if a quorum has followed the leader after the round started. The proof is the responses to
-//!   openraft's heartbeats, the read confirmer's response, or the asking follower's vote. No clock or lease replaces
-//!   it.
+//! * A round succeeds only if a quorum has recognized the leader since the round started. The evidence comes from
+//!   heartbeat responses or from the requesting follower's vote, never from a clock or a lease.
 //! * The reported staleness is an upper bound, and is measured only with this node's monotonic clock.
 //!
 //! Not here: reading the state (`raft_store::StateReader`).

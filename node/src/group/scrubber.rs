@@ -1,5 +1,5 @@
-//! Scrubs all stored data: verifies it in the background at a limited rate, because nothing else reads old data
-//! regularly.
+//! Verifies (*scrubs*) all stored data in the background, at a limited rate. Nothing else reads old data regularly, so
+//! damage could otherwise go unnoticed.
 //!
 //! ```text
 //! damage in              remedy

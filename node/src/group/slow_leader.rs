@@ -1,14 +1,14 @@
 //! Replaces a leader that still commits, but far more slowly than another voter would.
 //!
-//! The cause may be the leader's links, its disk, its state machine, or a slow voter that its quorum depends on. A
-//! busy leader regularly probes its quorum (`probe.rs`). If that is slow, it asks one other voter, the *challenger*, to
-//! probe a quorum without the leader. If the leader keeps losing that comparison by a wide margin, it transfers the
-//! leadership to the challenger.
+//! The cause may be the leader's links, its disk, its state machine, or a slow voter that its quorum depends on. A busy
+//! leader regularly measures how quickly it can reach a quorum (a *probe*, see `probe.rs`). If the result is slow, the
+//! leader asks another voter, the *challenger*, to probe a quorum that excludes the leader. If the challenger is
+//! consistently much faster, the leader transfers the leadership to the challenger.
 //!
 //! Invariants
-//! * A delay that all voters share is no reason for a transfer, because the challenger has that delay too.
-//! * A backlog is no reason for a transfer, because a probe doesn't wait for entries. For the same reason, a leader
-//!   that is starved of CPU is rarely replaced.
+//! * A delay that affects all voters doesn't cause a transfer, because it slows down the challenger too.
+//! * A backlog of entries doesn't cause a transfer, because probes don't queue behind entries. For the same reason, a
+//!   leader that is starved of CPU is rarely replaced.
 //!
 //! Not here: a leader that commits nothing (`watchdog.rs`), or whose storage has stalled (`leader_check.rs`).
 

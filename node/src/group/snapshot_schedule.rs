@@ -4,23 +4,24 @@
 //! found damage. openraft's own policy isn't used because it counts entries, and an entry may hold one transfer or
 //! eight thousand.
 //!
-//! Before each snapshot, the log begins a new segment, and the entries before it are applied. The snapshot then covers
-//! all older segments, so damage to them can't prevent a start.
+//! Before each snapshot, the node starts a new log segment, and waits until all entries in the older segments are
+//! applied. The snapshot then covers those segments completely, so damage to them can't prevent the node from starting.
 //!
 //! A purge keeps some of the entries that the snapshot covers, so that a peer that was briefly away can catch up from
-//! the log. Their number and their bytes are limited, because a restart reads the whole remaining log.
+//! the log. The number and total size of these entries are limited, because a restart reads the whole remaining log.
 //!
 //! A peer that receives a snapshot then needs the entries that follow it. If a newer snapshot purged those entries, the
-//! peer would need that snapshot too, and under load might never catch up. So the next snapshot is postponed while a
-//! peer or a backup reads one. A purge also spares the entries that a backup hasn't read yet (`log_readers.rs`),
-//! and those that another voter is missing (`voter_positions.rs`).
+//! peer would need that snapshot too, and under load might never catch up. The node therefore postpones the next
+//! snapshot while a peer or a backup is reading the current one. A purge also keeps the entries that a backup hasn't
+//! read yet (`log_readers.rs`), and those that another voter is missing (`voter_positions.rs`).
 //!
 //! Invariants
-//! * The log is no longer kept for a peer or a backup once it has reached `LOG_GROWTH_FACTOR_MAX` times the configured
-//!   size between two snapshots.
-//! * Nor is the log kept beyond that configured size once it is as large as the room left on the disk
-//!   (`disk_space.rs`). So the extra entries are purged before the disk is low.
-//! * Frequent snapshots leave at most `SURPLUS_SEGMENTS_MAX` more segments than the log's size justifies.
+//! * The log that is kept for a peer or a backup is limited to `LOG_GROWTH_FACTOR_MAX` times the *snapshot interval*,
+//!   which is the configured number of log bytes between two snapshots.
+//! * If less space than that remains before the disk is low (`disk_space.rs`), the limit drops to the remaining space,
+//!   but never below one snapshot interval. The extra entries are therefore purged before the disk runs low.
+//! * A segment takes up its full size on disk even if a snapshot ends it early. However frequent snapshots are, the log
+//!   has at most `SURPLUS_SEGMENTS_MAX` more segments than its entries need.
 //! * The limits apply to each voter and backup separately, so an absent voter doesn't cause a gap in a backup.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).

@@ -1,11 +1,11 @@
 //! Transfers the leadership to a healthier voter when this node is draining, has a wrong clock or a damaged state, or
 //! is slowing the cluster down.
 //!
-//! Such a node can still win an election, because it may be the only available node that has all committed entries. It
-//! then transfers the leadership again once another voter has caught up.
+//! Such a node can still win an election, because it may be the only available node that has all committed entries. In
+//! that case, it hands over the leadership as soon as another voter has caught up.
 //!
-//! A leader with the setting `avoid_leadership` is otherwise healthy, so it attempts a transfer only rarely, and only
-//! to a voter that has been healthy for a while.
+//! A leader also steps down if `avoid_leadership` is set. Because nothing is wrong with such a leader, it attempts a
+//! transfer only rarely, and only to a voter that has been healthy for a while.
 //!
 //! Invariants
 //! * The successor is healthier than this node, so two unhealthy nodes never pass the leadership back and forth.

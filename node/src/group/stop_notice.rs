@@ -5,16 +5,18 @@
 //! next calls a peer, for example to request a vote, the peer refuses and returns the committed membership that
 //! excludes the node. The node then exits. It also exits if it applies its own removal.
 //!
-//! A recovered node has a new cluster id, and includes the old id when it refuses a peer. A running node of the old
-//! cluster gets that refusal no later than its next poll of the members (`digests.rs`). A starting node polls them
-//! before it participates ([`ask_before_start`]), because two old nodes could otherwise acknowledge a payment first.
+//! A recovery gives the recovered nodes a new cluster id. They refuse calls from the old cluster, and the refusal names
+//! the cluster that was superseded. A running node of the old cluster gets that refusal no later than its next poll of
+//! the members (`digests.rs`). A node that is starting polls the members before it takes part in Raft
+//! ([`ask_before_start`]). Otherwise two nodes of the old cluster could form a quorum and acknowledge a payment before
+//! they learn of the recovery.
 //!
 //! Invariants
 //! * A notice of removal stops this node only if it comes from the same cluster, and cites a committed membership that
 //!   is newer than every membership in this node's log. A removal is final, because node ids are never reused.
 //! * A notice that the cluster was superseded stops this node only if it comes from a voter or learner in this node's
-//!   membership. With TLS, the connection proves that. Raft terms aren't compared, because the old cluster may have
-//!   continued to hold elections.
+//!   membership. With TLS, the sender's certificate proves its identity. Raft terms aren't compared, because the old
+//!   cluster may have continued to hold elections.
 //!
 //! Not here: where the notices come from (`peers/envelope.rs`).
 

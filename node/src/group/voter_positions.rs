@@ -1,9 +1,9 @@
-//! Tracks how much of the log each other voter has, so that a purge can retain the entries that an offline voter needs.
+//! Tracks the log positions of the other voters, so that a purge can retain the entries that an offline voter needs.
 //!
 //! Followers track the positions too, because any of them may be the leader when the absent voter returns.
 //!
-//! The positions aren't stored. After a restart, a voter that hasn't reported yet is assumed to need the whole
-//! remaining log, which includes whatever was kept for that voter before the restart.
+//! The positions are kept only in memory. After a restart, a voter that hasn't reported yet is assumed to need the
+//! whole remaining log, which includes whatever was kept for that voter before the restart.
 //!
 //! Not here: asking the voters (`digests.rs`), and the limit on the log that is kept (`snapshot_schedule.rs`).
 

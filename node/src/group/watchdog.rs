@@ -1,26 +1,27 @@
 //! Detects partial failures: stalled commits, a stalled log sync, a lost quorum and unreachable voters. Logs each
 //! failure when it begins, and makes a leader that can't commit give way to another node.
 //!
-//! **Stalled commits.** Heartbeats and votes are small and have their own connection. So a fault can block entries
-//! while heartbeats still arrive: a path that loses large packets, a firewall that blocks new connections, or an
-//! expired certificate. Raft would then keep a leader that can't commit.
+//! **Stalled commits.** Heartbeats and votes are small and have their own connection. A fault can therefore block
+//! entries while heartbeats still arrive. Examples are a network path that drops large packets, a firewall that blocks
+//! new connections, or an expired certificate. Raft would then keep a leader that can't commit.
 //!
 //! **A lost quorum.** With five voters, a leader without a quorum may still reach a follower. Its heartbeats renew that
 //! follower's lease, so the follower refuses the vote that a healthy majority needs.
 //!
 //! In both cases, a leader that makes no progress within a timeout becomes *silent*. It sends neither entries nor
-//! heartbeats ([`Common::is_silent`]), so that the followers start an election. If they elect no other node in time,
-//! the leader resumes with twice the timeout, up to a limit. A commit resets the timeout.
+//! heartbeats ([`Common::is_silent`]), so that the followers start an election. If they don't elect another node in
+//! time, the leader resumes sending and doubles the timeout, up to a limit. A commit resets the timeout.
 //!
-//! **A voter that is catching up.** If the quorum needs that voter, the leader stays active while the voter makes
-//! progress. This lasts only for a limited time, because an up-to-date majority may exist that the leader can't reach.
-//! Meanwhile the leader refuses pre-votes, so that only a majority without the leader can interrupt the catch-up.
+//! **A voter that is catching up.** Commits also stall if the leader needs a lagging voter to form a quorum. The leader
+//! postpones going silent while that voter makes progress, but only for a limited time, because the leader may be cut
+//! off from a majority that is up to date. During that time the leader refuses pre-votes, so an election can interrupt
+//! the catch-up only if the other voters form a majority on their own.
 //!
-//! openraft's leadership transfer isn't used for this, because it can't be cancelled. After a failed transfer, the
-//! leader would refuse writes until the next election.
+//! The leader goes silent instead of using openraft's leadership transfer, because a transfer can't be cancelled. After
+//! a failed transfer, the leader would refuse writes until the next election.
 //!
 //! Invariants
-//! * Safety never depends on silence. To the other nodes it looks like a lost connection.
+//! * Going silent can't affect safety. To the other nodes, it looks like a lost connection.
 //! * One slow voter or a high load doesn't silence a leader, because every commit restarts the timeout.
 //!
 //! Not here: a leader that commits, but is slow (`slow_leader.rs`) or unreachable for requests (`leader_check.rs`).

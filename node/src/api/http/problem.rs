@@ -2,7 +2,8 @@
 //! and `done` says whether the request may have taken effect.
 //!
 //! Invariants
-//! * `done` is `perhaps` for an unknown outcome and for an internal error. These responses never have `Retry-After`.
+//! * If the outcome is unknown or the error is internal, `done` has the value `perhaps`. Such a response never includes
+//!   a `Retry-After` header.
 
 use std::time::Duration;
 

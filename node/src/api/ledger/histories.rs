@@ -2,7 +2,7 @@
 //! at a time.
 //!
 //! Each stream runs in its own task. If a read ran in the task that writes the response, it would stall whenever the
-//! client's HTTP/2 window is full, and would occupy its query slot indefinitely.
+//! client's HTTP/2 window is full, and would count against the limit on concurrent queries indefinitely.
 //!
 //! Invariants
 //! * Each request is authorized and admitted like a unary call.

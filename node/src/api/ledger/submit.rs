@@ -2,13 +2,14 @@
 //! Replies may arrive in any order, and are matched to requests by a tag.
 //!
 //! Invariants
-//! * A window limits the requests in flight. While it is full, the node stops reading, so HTTP/2 flow control blocks
-//!   the sender.
-//! * A second limit applies to transaction steps whose replies the client hasn't read, because those replies can be
-//!   large.
+//! * A window limits the requests in flight. While the window is full, the node stops reading, so HTTP/2 flow control
+//!   blocks the sender.
+//! * The number of transaction steps in flight has a separate limit, because their replies can be large. A step counts
+//!   against that limit until its reply has been sent.
 //! * A refused request leaves the stream open.
 //! * The stream ends with an error if a message can't be decoded, if the node stops, or if the client sends nothing.
-//!   Every request that was read gets its reply first, so a request without a reply had no effect.
+//!   Before it ends the stream, the node replies to every request that it has read. Any request that is still
+//!   unanswered therefore had no effect.
 //!
 //! Not here: batching (`group/write/batcher.rs`), and the encoding of errors in a stream (`proto::reason::failure`).
 

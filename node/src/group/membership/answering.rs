@@ -1,5 +1,4 @@
-//! Checks that enough members are responding to the leader to make a change of the voters, or a leadership transfer,
-//! safe.
+//! Checks that enough members are responding for the leader to safely change the voters or transfer the leadership.
 //!
 //! Not here: contacting the members (`membership.rs`).
 

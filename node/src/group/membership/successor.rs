@@ -3,8 +3,8 @@
 //! The leader polls the voters afresh for each choice, because nodes are often stopped or drained in quick succession.
 //!
 //! Invariants
-//! * The chosen voter has just reached a quorum over its own connections. Otherwise it couldn't win the election, and
-//!   the transfer would stop all writes until the next election.
+//! * A voter is chosen only if it has just shown that it can reach a quorum itself. A voter that can't would lose the
+//!   election, and all writes would stop until the next one.
 
 use std::{collections::BTreeMap, future::ready};
 

@@ -1,9 +1,10 @@
 //! Limits how many subjects (users) of each OIDC provider may become *authors*: callers whose names are recorded with
 //! their writes. The limit exists because every replica keeps all these names in memory.
 //!
-//! Once a provider has `authors_max` authors, a new subject may only retry existing requests, and end holds by a post,
-//! capture or void. This limit doesn't refuse the end of a hold by itself (`steps.rs` has the exceptions), and the end
-//! is always recorded under its caller's own name. So each hold can add one author beyond the limit.
+//! Once a provider has `authors_max` authors, a subject that isn't yet an author can do only two things: retry an
+//! existing request, and post, capture or void a hold (`steps.rs` describes the exceptions). The post, capture or void
+//! is recorded under the subject's name, which makes the subject an author. Each hold can therefore add one author
+//! beyond the limit.
 //!
 //! API tokens and certificates aren't counted, because the number of tokens is limited and operators issue the
 //! certificates.

@@ -1,27 +1,30 @@
 //! Selects which events (accounts or transfers) of a request to refuse because of a quota or low disk space, so that
-//! the other events can still be proposed. This module does no I/O.
+//! the other events can still be proposed. This module doesn't perform I/O.
 //!
 //! The events use up the remaining quota, called *room*, in request order. A refused event is replaced by a blank
-//! record, which the ledger's rules reject without storing anything. So the other events keep their positions and
-//! timestamps. In the reply, the blank record's status is replaced by the reason for the refusal.
+//! record, which the ledger's rules reject without storing anything. This way, the other events keep their positions
+//! and timestamps. In the reply, the blank record's status is replaced by the reason for the refusal.
 //!
-//! An event counts against the ledger that it names. Naming a wrong ledger evades no quota, because the rules reject a
-//! transfer whose accounts are in another ledger.
+//! An event counts against the ledger that it names. A client can't evade a quota by naming the wrong ledger, because
+//! the rules reject a transfer whose accounts are in another ledger.
 //!
-//! A *chain* is a run of linked events, which succeed or fail together. An id is *burnt* if a transfer has failed with
-//! it in a way that forbids using it again. An id is *used* if it exists or is burnt.
+//! A *chain* is a sequence of linked events, which succeed or fail together. An id is *burnt* if a transfer with that
+//! id has failed, and the id can never be used again. An id is *used* if it is burnt, or belongs to an existing account
+//! or transfer.
 //!
 //! Invariants
 //! * An event whose id is used is never refused.
-//! * A chain is refused as a whole, and then takes no room. The exception is a chain with a used id, which creates
-//!   nothing anyway: only its events before that id can be blanked.
+//! * A chain is refused as a whole, and a refused chain doesn't use up any room.
+//! * A chain that contains a used id is an exception, because it can't create anything. Only the events before the
+//!   first used id are checked, and only those events can be refused.
 //! * A post, void or refund is refused if the transfer that it names was refused earlier in this request. It would
 //!   otherwise fail and burn its id.
 //! * While disk space is low, a post or void is also refused if its pending transfer doesn't exist, and a post is
-//!   refused if an account is closed. Both would burn their ids.
-//! * After a refused imported event, no new event of the request is admitted. Imported timestamps must increase, so a
-//!   later event would make it impossible to retry the refused one.
-//! * In all other cases, a post or void is refused only together with its chain.
+//!   refused if either account is closed. These events would fail and burn their ids, and storing a burnt id takes disk
+//!   space.
+//! * Once an imported event is refused, all later new events in the request are refused too. Imported timestamps must
+//!   increase, so admitting a later event would make it impossible to retry the refused one.
+//! * In all other cases, a post or void is refused only if another event in its chain is refused.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -4,19 +4,22 @@
 //! attempt number. `ledger/src/transaction.rs` defines the terms.
 //!
 //! Invariants
-//! * A retry is never refused if its key already has a stored result: booked transfers, or a refusal that covers its
-//!   attempt.
-//! * Each source account of a hold with a timeout counts against the quota of pending transfers.
+//! * A step is never refused here if its result is already stored. That is the case if the step has been booked, or if
+//!   the ledger's rules have refused the same attempt or a later one.
+//! * A hold with a timeout counts against the pending-transfer quota once for each of its source accounts.
 //! * While disk space is low, a new step is admitted only if it voids a hold, or captures a hold without additional
-//!   sources. It must be the first attempt, because each further attempt could store another refusal. A capture's
-//!   splits must fit into the space that its request has reserved for them.
-//! * After a refused step, the request's later new steps of the same transaction are refused too, because they could
-//!   fail and use up their attempts. The limit on OIDC users has this effect only if it refuses a payment or hold.
-//! * A group of linked steps is admitted or refused as a whole, and a refused group uses no quota. Removing only one
-//!   member would link its predecessor to an unrelated step. While disk space is low, no new group is admitted.
-//! * The limit on OIDC users (`authors.rs`) refuses a capture or void only together with its group, or after refusing
-//!   its payment or hold. There is no need to look up whether the hold is open, because a step that books nothing
-//!   doesn't record its caller.
+//!   sources. Only the step's first attempt is admitted, because each further attempt could store another refusal. A
+//!   capture's splits (additional transfers, such as fees) must also fit into the disk space that was reserved for the
+//!   request.
+//! * Once a step is refused, any new steps of the same transaction that follow it in the request are refused too. They
+//!   could otherwise fail and use up their attempt numbers. If the step was refused by the limit on OIDC users
+//!   (`authors.rs`), this rule applies only if that step is a payment or a hold.
+//! * A group of linked steps is admitted or refused as a whole, because removing a single step could link the step
+//!   before it to an unrelated one. A refused group doesn't count against a quota. While disk space is low, all new
+//!   groups are refused.
+//! * Captures and voids are exempt from the limit on OIDC users, unless the limit refuses another step in the same
+//!   group, or has refused the transaction's payment or hold earlier in the request. The exemption doesn't require the
+//!   hold to be open: if it isn't, the step doesn't book anything, so the caller's name isn't stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

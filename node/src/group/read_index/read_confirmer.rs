@@ -2,8 +2,9 @@
 //! follower form a quorum.
 //!
 //! openraft sends heartbeats to all followers for each ReadIndex round, although with three voters the first response
-//! is enough. To save messages, the follower that responded first becomes the *read confirmer*, and is the only one
-//! asked for the next second. If it fails to confirm in time, all followers are asked for the rest of that second.
+//! is enough. To save messages, the follower that responded first becomes the *read confirmer*, and for one second the
+//! leader asks only that follower. If the read confirmer fails to confirm in time, the leader goes back to asking all
+//! followers until that second is over.
 //!
 //! Invariants
 //! * A slow or failed read confirmer delays only one round. The delay is at most [`MARGIN`] plus twice the response

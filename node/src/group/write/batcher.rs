@@ -7,24 +7,27 @@
 //! ```
 //!
 //! A *submission* holds the requests of one caller, which is a client or a forwarding node. An *event* is one account
-//! or transfer in a request. A transaction step counts as the maximum number of transfers that it can book. An entry is
+//! or transfer in a request. A transaction step counts as one event for each transfer that it could book. An entry is
 //! *in flight* from when it is sent until that attempt ends.
 //!
-//! **Batching.** If no entry is in flight, the queued submissions are sent immediately, or after a short wait for the
-//! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions accumulate until that entry
-//! completes, the next entry is full, or the oldest submission has waited for half of the latency that load adds to an
-//! entry (`entry_latency.rs`). A submission from a distant node was already batched there, and doesn't wait again.
+//! **Batching.** If no entry is in flight, the queued submissions are sent immediately, or after a short wait that lets
+//! the previous entry's callers send their next requests (`linger.rs`). If an entry is in flight, submissions
+//! accumulate until that entry completes, the next entry is full, or the oldest submission has waited long enough. That
+//! wait is about half of the extra latency that load currently adds to an entry (`entry_latency.rs`), up to a
+//! configured maximum. A submission forwarded by a distant node was already batched on that node, so it doesn't wait
+//! again.
 //!
-//! **Retries.** Some failures prove that an entry is in no log, such as a refused connection or a refusal by a deposed
-//! leader. The entry's submissions then return to the front of their queues, and are retried until their deadlines. An
-//! entry with an unknown outcome isn't retried here. A retry couldn't move money twice, but after a successful first
-//! attempt it would report `exists`, as if another caller had made the transfer. So the retry is left to the caller,
-//! which knows what it has sent.
+//! **Retries.** Some failures, such as a refused connection or a refusal by a deposed leader, prove that an entry never
+//! reached any log. The entry's submissions then return to the front of their queues, and are retried until their
+//! deadlines. An entry with an unknown outcome isn't retried here. A retry couldn't move money twice, but if the first
+//! attempt had succeeded, the retry would report `exists`, as if another caller had made the transfer. The retry is
+//! therefore left to the caller, which knows what it has sent.
 //!
-//! **Overload.** A submission that has waited too long is refused. While the oldest submission of a queue is late, the
-//! queue switches to LIFO order, because in FIFO order every caller would time out before its response. Neither rule
-//! applies to posts and voids of pending transfers, or to forwarded submissions. These have priority, but while they
-//! fill whole entries, every second entry begins with new transfers.
+//! **Overload.** A submission that has waited too long is refused. If the oldest submission in a queue has waited
+//! longer than `LATE`, the queue switches to LIFO order, because in FIFO order every caller would time out before
+//! getting a response. Neither rule applies to the highest-priority queue, which holds forwarded submissions and the
+//! posts and voids of pending transfers. To prevent starvation, if that queue fills a whole entry, new transfers go
+//! first in the next entry.
 //!
 //! **A lost leader.** If no entry completes for longer than a failover takes, the batcher assumes that the leader is
 //! unreachable or has lost its quorum. It then sends one entry at a time as a probe, and immediately refuses all other
@@ -34,8 +37,8 @@
 //! Invariants
 //! * A submission is either cancelled by its caller or claimed by the batcher for an entry, but never both (`Ticket`).
 //!   So a submission that fails with `NOT_PROPOSED` never reaches the log.
-//! * An entry whose callers have cancelled still counts as in flight, and keeps their write capacity, until it has had
-//!   time to be applied.
+//! * Cancelling a call doesn't free capacity early. Even if all of an entry's callers cancel, the entry counts as in
+//!   flight, and its requests count against the admission limits, until the entry has had time to be applied.
 //! * Requests are never split or merged, and all requests of a submission go into the same entry.
 //! * A forwarded submission is proposed on this node or returned to its sender. It is never forwarded again.
 //!

@@ -2,8 +2,8 @@
 //! additional latency that load causes.
 //!
 //! The *base latency* is that of the fastest recent entry. Between data centres it consists mostly of round trips,
-//! which larger batches wouldn't shorten. So only the additional latency determines how long the batcher waits for more
-//! requests, and only that latency counts as overload.
+//! which larger batches wouldn't shorten. For that reason, only the additional latency determines how long the batcher
+//! waits for more requests, and only that latency counts as overload.
 //!
 //! Not here: batching (`batcher.rs`), and the latency target (`limits/concurrency.rs`).
 

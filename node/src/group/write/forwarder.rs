@@ -1,8 +1,9 @@
 //! Forwards a batch of requests from this node to the leader.
 //!
 //! The leader puts the whole batch into one log entry, and returns a reply for each request. If the call fails, the
-//! forwarder decides whether the leader may have proposed the batch. The batch is in no log if no connection was made,
-//! or if the leader has explicitly refused it. After any other failure the outcome is unknown.
+//! forwarder decides whether the leader may have proposed the batch. If the connection couldn't be established, or the
+//! leader explicitly refused the batch, then the batch definitely wasn't proposed. After any other failure the outcome
+//! is unknown.
 //!
 //! Not here: retries (`batcher.rs`).
 

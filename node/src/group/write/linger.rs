@@ -7,9 +7,10 @@
 //!   -> with the delay:     all of them together:              one entry
 //! ```
 //!
-//! When the last entry in flight completes, the next entry waits until as many new requests have arrived as have just
-//! completed. The batcher limits that wait to a few milliseconds. Clients that send at random times gain nothing from
-//! the wait. So after a wait times out, the next `SKIPPED` entries aren't delayed.
+//! When the last entry in flight completes, the batcher notes how many requests have just completed, and delays the
+//! next entry until the same number of new requests have arrived. The batcher limits that wait to a few milliseconds.
+//! Clients that send at random times gain nothing from the wait, so after a wait times out, the next `SKIPPED` entries
+//! aren't delayed.
 //!
 //! Invariants
 //! * A single caller that sends one request at a time isn't delayed, because its next request ends the wait.

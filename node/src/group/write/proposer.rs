@@ -1,16 +1,17 @@
 //! Timestamps batches and proposes them to Raft on the leader.
 //!
-//! The timestamp comes from the cluster's clock, which is called log time (`log_time.rs`). It must be chosen before the
-//! entry has its place in the log, because openraft has no hook between proposing and appending. So an entry's
-//! timestamp may be equal to or earlier than that of the entry before it. Applying the entry moves such a timestamp
-//! past the state's last one (`proto::batch`), and the replies carry the final timestamps.
+//! The timestamp comes from the cluster's clock, which is called log time (`log_time.rs`). The timestamp must be chosen
+//! before the entry's position in the log is known, because openraft has no hook between proposing and appending. As a
+//! result, an entry's timestamp may be equal to or earlier than that of the preceding entry. When such an entry is
+//! applied, its timestamp is advanced past the last one that was used (`proto::batch`). The replies carry the final
+//! timestamps.
 //!
 //! Invariants
-//! * `NotProposed` is returned only for an entry that is in no log. openraft's `ForwardToLeader` proves that, because
-//!   it is returned before the append (raft_core.rs, `write_entries`, 0.10.2). Every other error of openraft gives an
-//!   unknown outcome, including `LogEntryDiscarded` for an entry that was appended and then lost.
-//! * A node proposes nothing if it knows that its clock is wrong and has never had the correct time (`clock_skew.rs`).
-//!   Otherwise the clock never blocks a proposal.
+//! * `NotProposed` is returned only if the entry never reached any log. openraft's `ForwardToLeader` proves that,
+//!   because it is returned before the append (raft_core.rs, `write_entries`, 0.10.2). Any other openraft error is
+//!   reported as an unknown outcome, including `LogEntryDiscarded` for an entry that was appended and then lost.
+//! * A node refuses to propose if its clock is known to be wrong, and no majority has confirmed that clock since the
+//!   process started (`clock_skew.rs`). Otherwise the clock never blocks a proposal.
 //!
 //! Not here: checking that this node is the leader. Raft refuses the proposal if it isn't.
 

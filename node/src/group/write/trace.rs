@@ -4,8 +4,9 @@
 //! sends. These two types hide the spans from the rest of the write path.
 //!
 //! Invariants
-//! * If no call is traced, this module allocates nothing and reads no clock.
-//! * The spans of commit and apply end at the times of those events, not when the waiting task is next scheduled.
+//! * Unless a call is being traced, this module doesn't allocate memory or read the clock.
+//! * The commit and apply spans end when the entry is actually committed and applied, not when the waiting task is next
+//!   scheduled.
 //!
 //! Not here: the spans of whole calls, and the export of spans (`traces.rs`).
 

@@ -2,9 +2,9 @@
 //! transaction.
 //!
 //! Invariants
-//! * A 200 or 201 response to a PUT means that the step took effect as it was sent.
-//! * The error response for a refused step includes the fields of a normal result, so `booked` and `state` show what is
-//!   currently in effect.
+//! * A 200 or 201 response to a PUT means that the step took effect exactly as requested.
+//! * The error response for a refused step includes the fields of a normal result, so its `booked` and `state` fields
+//!   show what is currently in effect.
 
 use bytes::Bytes;
 use http::StatusCode;
