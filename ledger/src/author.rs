@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * Numbers are consecutive and start at 1. A name's number never changes.
-//! * A name is added only when its author first creates an account or a transfer (`Books::end_request`).
+//! * A name is assigned a number only when that caller first creates an account or a transfer (`Books::end_request`).
 //! * The accounting rules never read the author, so a retry gets the same result whichever credential sends it.
 //!
 //! Not here: authentication, and the limit on the number of names (`node`).

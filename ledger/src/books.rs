@@ -6,20 +6,22 @@
 //!
 //! `Books` does no I/O. The storage layer (the *store*) calls it for one request at a time, in log order:
 //!
-//! ```text
-//! unresolved_ids / unresolved_timestamps / due   returns what memory doesn't hold
-//!   -> load_*                                    the store reads that from disk and adds what exists
-//!   -> set_author                                names the caller of the next request
-//!   -> create_accounts / create_transfers / create_steps / expire
-//!   -> unload
-//! seal -> (flush) -> forget_sealed               from time to time
-//! ```
+//! 1. The store asks which records the request needs that aren't in memory (`unresolved_ids`, `unresolved_timestamps`),
+//!    or which pending transfers are about to expire (`due`).
+//! 2. The store looks up the missing records on disk, and passes the ones that it finds to `Books` (`load_*`).
+//! 3. The store tells `Books` which authenticated caller sent the request (`set_author`).
+//! 4. `Books` executes the request (`create_accounts`, `create_transfers`, `create_steps` or `expire`).
+//! 5. The store tells `Books` to drop the records that were loaded in step 2 (`unload`).
+//!
+//! From time to time, the store seals the write buffer between two requests (`seal`) and flushes it. Once the buffer is
+//! on disk, the store tells `Books` to stop using it (`forget_sealed`).
 //!
 //! Invariants
-//! * A result never depends on what happens to be in memory. Because `Books` assumes that a record doesn't exist unless
-//!   it is buffered or loaded, this requires the store to follow three rules. It must load every record that `Books`
-//!   reports as unresolved. It must not seal or drop a buffer between that report and the execution of the request. It
-//!   must call `unload` before the next request.
+//! * A result never depends on which records happen to be in memory. `Books` assumes that a record doesn't exist unless
+//!   it is in a write buffer or was loaded, so the store must follow three rules:
+//!   - Load every record that `Books` asks for in step 1, if it exists on disk.
+//!   - Don't seal or drop a buffer between steps 1 and 4.
+//!   - Call `unload` before the next request.
 //! * A failed chain of linked events is rolled back completely (`Savepoint`). The only exception is that the id of the
 //!   transfer that failed may be *burnt*: recorded as failed, so that it can't be used again.
 //! * The values that `head`, `next_expiry` and `usage` return are up to date after every request.

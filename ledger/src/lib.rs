@@ -9,12 +9,13 @@
 //! requests, in log order  ->  Books  ->  results, one per event
 //!                               |
 //!                               v
-//!                         change events  ->  the store, at each flush
+//!                         change events  ->  written to disk by the store
 //! ```
 //!
 //! Invariants
 //! * After every event, debits equal credits in every ledger, for both pending and posted amounts (`invariants.rs`).
-//! * No account exceeds its limit, taking into account pending amounts and any permitted overdraft (`invariants.rs`).
+//! * No account exceeds its balance limit, taking into account pending amounts and any permitted overdraft
+//!   (`invariants.rs`).
 //! * A frozen account's total debits (pending plus posted) never increase.
 //! * The refunds of a transfer never exceed its amount.
 //! * A transfer id takes effect at most once. Some refusals *burn* the id, so that it can't be used again. Once an id
@@ -30,7 +31,8 @@
 //! * The same requests with the same timestamps give the same results, balances, change events and digest. These don't
 //!   depend on the machine, on which records are in memory, or on the secret key that the hash tables use (`hash.rs`).
 //!
-//! Not here: clocks, disks, networks, threads and randomness. `no_std` excludes most of them, and time is an argument.
+//! Not here: clocks, disks, networks, threads and randomness. The crate is `no_std`, which rules out most of these, and
+//! the caller passes in the current time.
 #![no_std]
 #![forbid(unsafe_code)]
 

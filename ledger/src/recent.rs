@@ -2,8 +2,8 @@
 //! are being flushed to disk.
 //!
 //! ```text
-//! Recent  ---seal--->  Arc<Sealed>  --flush-->  the store
-//! (grows)              (read only)              (immutable runs)
+//! Recent  ---seal--->  Arc<Sealed>  --flush-->  immutable files on disk
+//! (writable)           (read-only)
 //! ```
 //!
 //! Each buffer consists of an ordered list of events and a hash table that maps transfer ids to events. Each event also

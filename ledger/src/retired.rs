@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //! * A retired buffer is never read again, so it can't affect a result.
-//! * At most one buffer is retired at a time. Whatever remains of it is freed when the next buffer is sealed for a
-//!   flush.
+//! * At most one retired buffer exists at a time. If it hasn't been completely freed when the next flush begins, the
+//!   rest of it is freed at once.
 
 use alloc::collections::{btree_map, btree_set};
 use alloc::vec::{self, Vec};

@@ -4,25 +4,26 @@
 //! account or transfer in a request, and a *chain* is a series of linked events that succeed or fail together.
 //!
 //! ```text
-//! request           runs the events in order, and each chain atomically
-//!   imported          which timestamp an event gets
-//!   create_account
-//!   create_transfer   checks a transfer's id, and chooses its rule
-//!     move_or_reserve   an ordinary or a pending transfer
-//!     post_or_void      the post or void of a pending transfer
-//!     refund            a refund of an earlier transfer
-//!     control           a freeze, an overdraft limit, or the closing of a period
-//!     backdated         the effective time of a transfer that posts money
-//! step              a step of a transaction, which is booked as ordinary transfers
-//!   group             linked steps, which are booked atomically
-//! expire            pending transfers that timed out
+//! request             executes the events in order, and each chain atomically
+//!   imported          validates the timestamps of imported events
+//!   create_account    creates an account
+//!   create_transfer   checks that a transfer's id is unused, and calls the rule for that kind of transfer
+//!     move_or_reserve   creates an ordinary or a pending transfer
+//!     post_or_void      posts or voids a pending transfer
+//!     refund            refunds an earlier transfer
+//!     control           freezes an account, sets an overdraft limit, or closes an accounting period
+//!     backdated         validates the effective time (accounting date) of a backdated transfer
+//! step                books one step of a transaction, such as a payment, as ordinary transfers
+//!   group             books linked steps atomically
+//! expire              expires pending transfers that have timed out
 //! ```
 //!
 //! Invariants
-//! * If several statuses apply, the result is the first one in `status.rs`. The checks in these files run in that
-//!   order.
-//! * If an event's id is already in use, the event is compared with the existing record, starting with the ledger
-//!   field. A caller from a different ledger therefore learns only that the id is taken.
+//! * If an event fails several checks, it gets whichever of their statuses is listed first in `status.rs`. The rules
+//!   run their checks in that order.
+//! * If an event's id is already in use, the event is compared with the existing record, and the status names the first
+//!   field that differs. The `ledger` field is compared first, so a caller from a different ledger learns only that the
+//!   id is taken.
 //!
 //! Not here: storing balances and ids, and rolling back a chain (`books.rs`).
 

@@ -8,8 +8,8 @@
 //! * Only `created` and `exists` mean that the record exists as it was sent. Any status added later is a refusal.
 //! * The status that the accounting rules return depends only on the ledger's state and the request, never on the
 //!   machine.
-//! * The rules never return `quota_exceeded` or `low_disk_space`. A node returns these two statuses when it rejects an
-//!   account or transfer before proposing it, so they never appear in the log.
+//! * The accounting rules never return `quota_exceeded` or `low_disk_space`. A node returns these two statuses when it
+//!   rejects an account or transfer before proposing it to Raft, so the rejected record never reaches the log.
 //!
 //! Not here: the checks that produce each status (`rules.rs`).
 

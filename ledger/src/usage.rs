@@ -3,8 +3,8 @@
 //!
 //! Invariants
 //! * These counts don't affect any result or the state digest.
-//! * A ledger is listed if and only if it has at least one account. A refused account or transfer therefore never adds
-//!   a ledger to the list.
+//! * Per-ledger counts exist for exactly those ledgers that have at least one account. A refused account or transfer
+//!   therefore never creates counts for a new ledger.
 //!
 //! Not here: the quotas (`raft-store/control`), and their enforcement (`node/src/group/quotas.rs`).
 

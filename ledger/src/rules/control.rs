@@ -3,13 +3,14 @@
 //!
 //! Invariants
 //! * A control transfer never moves money, so a client that is restricted to control transfers can't change a balance.
-//! * Control transfers also work on closed accounts. Otherwise any writer could evade a freeze by closing and reopening
-//!   the account.
+//! * Control transfers also work on closed accounts. Otherwise, any client with write access could close an account to
+//!   prevent it from being frozen, and later reopen it to spend the money.
 //! * A freeze blocks only debits. An account with the flag `credits_must_not_exceed_debits` can't be frozen: money
 //!   leaves such an account through credits, so a freeze wouldn't protect it.
 //! * An overdraft limit can't be set below the amount by which the account is already overdrawn.
-//! * A closed period can be extended, but never shortened. It must end before the timestamp of the control transfer
-//!   that closes it, so a later transfer can't fall within the period unless it is backdated.
+//! * A closed period can be extended, but never shortened.
+//! * A period can be closed only up to a time before the control transfer's own timestamp. Later transfers have later
+//!   timestamps, so they can't fall within the closed period unless they are backdated.
 
 use super::event::EventTime;
 use super::move_or_reserve::{Resolved, check_fields, find_accounts};

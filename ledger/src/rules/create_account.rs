@@ -4,8 +4,9 @@
 //! * An account starts with zero balances.
 //! * An id is used only once. An identical retry returns `exists`. If the id exists but the fields differ, the status
 //!   names the first field that differs.
-//! * A retry is compared with the account's current flags, so it returns `exists_with_different_flags` if the account
-//!   has since been closed. The comparison ignores whether the account is frozen.
+//! * A retry's flags are compared with the account's current flags, not with its original flags. If the account has
+//!   been closed in the meantime, the retry therefore returns `exists_with_different_flags`. Freezing an account
+//!   doesn't affect retries, because the comparison ignores the `frozen` flag.
 
 use super::event::{Event, EventTime, event_basics};
 use super::{imported, refuse_if};

@@ -2,8 +2,9 @@
 //!
 //! Invariants
 //! * An expiry records a change event, but doesn't create a transfer.
-//! * An expiry releases the whole reserved amount. If the pending transfer closed an account, the expiry reopens that
-//!   account, even if another transfer has also closed it.
+//! * An expiry releases the whole reserved amount.
+//! * A pending transfer can close an account. When such a transfer expires, the account is reopened, even if another
+//!   transfer has also closed it.
 
 use super::post_or_void;
 use crate::books::Decision;

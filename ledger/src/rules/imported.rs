@@ -10,8 +10,8 @@
 //!   transfer. Likewise, an imported transfer's timestamp must be later than that of every existing transfer, and must
 //!   not equal that of any account. This keeps timestamps unique, and keeps both accounts and transfers in timestamp
 //!   order.
-//! * The duplicate check runs before the timestamp order is checked, so a retried import returns `exists` rather than
-//!   failing.
+//! * An event's id is checked for duplicates before its timestamp is compared with existing timestamps. A retried
+//!   import therefore returns `exists`, even though its timestamp is no longer the latest.
 
 use super::event::{Event, EventTime};
 use super::refuse_if;

@@ -5,9 +5,9 @@
 //! * A post moves at most the reserved amount and releases the rest. A void releases all of it.
 //! * A post or void can't overflow a balance or exceed a limit, because the reserved amount was checked when the
 //!   pending transfer was created.
-//! * If a field of the post or void is zero, it inherits its value from the pending transfer. The same applies when a
-//!   retry is compared with the stored post or void. The reference, the memo and the effective time are never
-//!   inherited.
+//! * If a field of the post or void is zero, it inherits its value from the pending transfer. The reference, the memo
+//!   and the effective time (accounting date) are never inherited.
+//! * A retry inherits the same values, so its zero fields match the inherited values in the stored post or void.
 //! * Freezing an account blocks neither a post nor a void, because the money was reserved before the freeze.
 
 use super::event::EventTime;

@@ -3,8 +3,9 @@
 //! Invariants
 //! * The refunds of an original never add up to more than its amount.
 //! * A refund uses the same two accounts as the original, with debit and credit swapped.
-//! * If a field of the refund is zero, it inherits its value from the original. The same applies when a retry is
-//!   compared with the stored refund. The reference, the memo and the effective time are never inherited.
+//! * If a field of the refund is zero, it inherits its value from the original. The reference, the memo and the
+//!   effective time are never inherited.
+//! * A retry inherits the same values, so its zero fields match the inherited values in the stored refund.
 //! * A refund's effective time (accounting date) is never earlier than the original's.
 
 use super::event::EventTime;

@@ -4,11 +4,15 @@
 //! idempotency key. The exception is a void that finds no open hold, which can succeed without booking anything. To try
 //! again after a refusal, a client sends a higher *attempt* number. `transaction.rs` defines the other terms.
 //!
-//! ```text
-//! is a result stored for the key? ─► are the accounts unchanged (conditions.rs)? ─► is the effective time allowed?
-//!     ─► does the state allow the step? ─► plan the legs (plan.rs, refund.rs) ─► book them atomically (booking.rs)
-//!     ─► are the balances within their bounds (conditions.rs)? ─► store the legs or the refusal
-//! ```
+//! A step is executed as follows:
+//!
+//! 1. Look up the idempotency key. If the stored result already answers this attempt, return without executing it.
+//! 2. Check the step's `unchanged` conditions, which require accounts to have specific balances (`conditions.rs`).
+//! 3. Check that the step's effective time (accounting date) is allowed.
+//! 4. Check that the transaction's state allows the step. For example, a capture needs an open hold.
+//! 5. Compute the legs (`plan.rs`, `refund.rs`), and book them atomically (`booking.rs`).
+//! 6. Check that the new balances are within the bounds that the step specifies (`conditions.rs`).
+//! 7. Store the result. If a check failed, roll back the legs and store the refusal.
 //!
 //! Invariants
 //! * Either all legs of a step are booked, consecutively in the journal, or none is.
@@ -17,7 +21,7 @@
 //! * In each item of a step, the paying accounts (*sources*) together pay exactly the item's amount. The payee passes
 //!   on at most that amount to other accounts (*splits*).
 //! * The legs of a hold are either all open or all resolved.
-//! * The total refunded on each leg depends only on the total refunded on its item, not on how many refunds there were.
+//! * Refunding an item in several parts returns the same total on each leg as refunding the same amount all at once.
 //! * A step can't be booked with an effective time in a closed accounting period.
 //! * A step's result never depends on the records of another ledger.
 //!

@@ -12,9 +12,9 @@
 //! body      version u8 = 1, ledger u32, transaction_id, effective_at u64?, text, kind u8, and by kind:
 //!             1 pay      [item]
 //!             2 hold     [item], timeout u32
-//!             3 capture  [item]?                                 absent for "all"
+//!             3 capture  [item]?                                 without the list, captures the whole hold
 //!             4 void
-//!             5 refund   refund_id, [name, amount u128?]?        absent for "all"
+//!             5 refund   refund_id, [name, amount u128?]?        without the list, refunds all items
 //! item      name, amount u128?, code u16?, to u128?, [source], [split]
 //! source    account_id u128, max u128?, up_to_balance u8
 //! split     account_id u128, code u16, and one of: 0, amount u128 | 1, numerator u64, denominator u64 | 2 for the rest

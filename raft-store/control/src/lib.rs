@@ -1,9 +1,8 @@
 //! The cluster's administrative state machine: the cluster version, API tokens, quotas, suspensions and the audit
 //! trail. It is replicated through the Raft log, and does no I/O.
 //!
-//! ```text
-//! admin log entry -> apply -> change the state, and append an audit record -> reply with that record
-//! ```
+//! Each admin command is a log entry. Applying the entry updates the state and appends a record to the audit trail.
+//! That record is also the reply to the caller.
 //!
 //! Invariants
 //! * A command's effect depends only on that command and the earlier ones, so every replica has the same audit trail.
@@ -13,8 +12,9 @@
 //! * The cluster version never decreases. If a command raises it to a version that this binary doesn't support, the
 //!   replica stops.
 //! * Every command from a suspended identity is refused, regardless of which node accepted the request.
-//! * An admin who is restricted to specific ledgers (a *tenant*) can create only a limited number of tokens. If the
-//!   tenant creates further admin tokens, any tokens created with those count toward the same limit.
+//! * An admin who is restricted to specific ledgers (a *tenant*) can create only a limited number of tokens. A tenant
+//!   can't evade this limit by creating more admins, because the tokens that those admins create count toward the
+//!   tenant's limit.
 //! * All tokens and quotas are kept in memory. Audit records stay in memory only until they are flushed to disk.
 //!
 //! Not here: who may send a command (`node`), and the accounting rules (`ledger`).

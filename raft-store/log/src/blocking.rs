@@ -8,8 +8,8 @@
 //! * Work is queued when `run` is called, and runs even if the returned future is dropped.
 //! * A lane runs one job at a time, in FIFO order. The exception is [`Lane::Read`], which is an unordered thread pool.
 //! * A panic in a lane terminates the process, because partly completed disk work can't be trusted. The exception is
-//!   [`Lane::Read`], which mainly runs client queries. A panic there propagates to the task that is waiting for the
-//!   result.
+//!   again [`Lane::Read`], which mainly runs client queries. If one of its jobs panics, the panic propagates to the
+//!   task that is waiting for that job.
 
 use std::{
     collections::VecDeque,

@@ -2,7 +2,7 @@
 //! processes out of the directory.
 //!
 //! ```text
-//! <data_dir>/lock        held while a node runs
+//! <data_dir>/lock        locked for as long as the node is running
 //! <data_dir>/identity    { magic u32, version u32, node_id u64, incarnation [u8; 16], log_fingerprint u64,
 //!                          has_cluster u8, status u8, zero [u8; 6], cluster_id [u8; 16],
 //!                          status-specific data, predecessor ids [[u8; 16]], checksum u32 }
@@ -23,8 +23,8 @@
 //! Invariants
 //! * A directory's node id and incarnation never change. Its cluster changes only in a disaster recovery
 //!   (`jangbu recover`), which creates a new cluster that *supersedes* the old cluster.
-//! * Once a directory is marked as superseded, or a disaster recovery has begun in it, the directory can never be used
-//!   in its old cluster again.
+//! * A directory can never be used in its old cluster again after it has been marked as superseded, or after a disaster
+//!   recovery has begun in it.
 //! * Two processes never have the same directory open at the same time.
 //!
 //! Not here: which nodes belong to the cluster (the membership is stored in the Raft log).

@@ -2,9 +2,11 @@
 //! identity, snapshot manifests, and the interfaces to the disk and to I/O threads. This crate builds without RocksDB.
 //!
 //! ```text
-//! openraft ── LogStore (log_store.rs) ── log/       one ordered stream of records, in segment files
-//!                                         │
-//!                          vfs.rs, blocking.rs      the disk and the threads: real, or simulated
+//! openraft
+//!   └─► log_store.rs            implements openraft's log storage traits
+//!         └─► log/              stores votes and entries as one ordered stream of records, in segment files
+//!               ├─► vfs.rs        accesses the file system (real or simulated)
+//!               └─► blocking.rs   runs disk I/O on dedicated threads (real or simulated)
 //! ```
 //!
 //! Invariants

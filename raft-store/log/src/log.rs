@@ -1,28 +1,27 @@
 //! The on-disk Raft log: a write-ahead log with group commit. Each Raft group has one ordered stream of records, which
 //! is divided into segment files.
 //!
-//! ```text
-//! append, save_vote, …  ->  queue  ->  Log lane: write all queued records, fdatasync once, run the callbacks in order
-//!        |                                   |
-//!        v                                   v
-//! index + cache (memory)              000000000007.segment   spare-000000000003
-//! ```
+//! A write, such as `append` or `save_vote`, goes through these steps:
+//!
+//! 1. The call adds its records to a queue. An append also adds its entries to the in-memory index and cache.
+//! 2. The Log lane writes all queued records to the segment files, and syncs them with one `fdatasync`.
+//! 3. The Log lane acknowledges the records by running their callbacks, in order.
 //!
 //! The *Log lane* is the thread that writes the log (`blocking.rs`). A *position* is a byte offset from the beginning
 //! of the stream. Positions keep increasing even when segment files are reused. A record gets its position when it is
 //! queued, so records reach the disk in queue order.
 //!
 //! ```text
-//! record.rs     format of one record: header, checksums
-//! segment.rs    segment files: names, creation, reuse
-//! index.rs      the position of each entry, and which leader proposed it
-//! cache.rs      the newest entries, in memory
-//! writer.rs     the queue, group commit, segment rollover, reclaiming purged segments
-//! anchor.rs     the file that records how far the log has been synced
-//! lost_files.rs detects files that were deleted while open, and restores them
-//! scrub.rs      verifies stored entries in the background
-//! recovery.rs   reads the files at startup: truncates a torn tail, and detects corruption
-//! sync_times.rs histogram of sync durations
+//! record.rs       defines the format of a record
+//! segment.rs      creates, names and reuses segment files
+//! index.rs        maps each entry to its position, and to the leader that proposed it
+//! cache.rs        keeps the newest entries in memory
+//! writer.rs       writes and syncs queued records, starts new segments, and reclaims purged segments
+//! anchor.rs       maintains a file that records how far the log has been synced
+//! lost_files.rs   detects files that were deleted while open, and restores them
+//! scrub.rs        verifies stored entries in the background
+//! recovery.rs     reads the files at startup, truncates a torn tail, and detects corruption
+//! sync_times.rs   keeps a histogram of sync durations
 //! ```
 //!
 //! Invariants

@@ -5,8 +5,9 @@
 //! Invariants
 //! * `append` returns as soon as the entries can be read. Its callback fires once they are durable, and callbacks fire
 //!   in the order of the appends.
-//! * `save_vote` returns when the vote is durable. Truncating and purging return without waiting for a sync. This is
-//!   safe because the log is written in order: once a later record is durable, so is the truncation or purge.
+//! * `save_vote` returns when the vote is durable.
+//! * Truncating and purging return without waiting for a sync. This is safe because the log is written in order, so a
+//!   later append or vote can't become durable before the truncation or purge does.
 //! * Reading never delays writing.
 //! * A read for replication or for the state machine either starts at the requested entry or returns nothing. A
 //!   concurrent purge never causes a gap in the result.

@@ -9,8 +9,8 @@
 //! simulator handle panics in their own way.
 //!
 //! Invariants
-//! * The mark isn't inherited. If a critical task spawns a task to serve a call or a connection, the new task is not
-//!   critical.
+//! * A task doesn't inherit the critical mark from its parent. If a critical task spawns a task to serve a call or a
+//!   connection, the new task is not critical.
 //! * If a call panics while it holds a lock on shared data, the lock is poisoned. The next task that takes the lock
 //!   raises a critical panic, because the data may be inconsistent ([`poisoned`]).
 

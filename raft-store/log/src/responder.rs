@@ -1,9 +1,10 @@
 //! An openraft responder that notifies an observer when an entry is committed and when it is applied. It is used to
 //! trace individual requests.
 //!
-//! ```text
-//! client_write_ff ─► log, quorum ─► committed ─► state machine ─► applied ─► the proposer gets the result
-//! ```
+//! 1. The proposer submits the entry with `client_write_ff`.
+//! 2. A quorum stores the entry, and the observer is told that the entry is committed.
+//! 3. The state machine applies the entry, and the observer is told that the entry is applied.
+//! 4. The proposer receives the result.
 //!
 //! The observer is called synchronously, so it sees the exact times. The proposer sees the result only when its task is
 //! next scheduled.

@@ -6,7 +6,7 @@
 //! Invariants
 //! * Data that was written before a successful `sync_data` survives a crash. Unsynced data may be kept, torn or lost.
 //! * Creating, renaming or removing a file is durable only after its directory is synced with `sync_dir`.
-//! * Destructors never sync. They also run during a simulated crash, which must not make any data durable.
+//! * Destructors never sync. They run even when the simulator crashes a node, and a crash must not make data durable.
 //!
 //! Not here: when to sync (`log/writer.rs`, `raft-store/src/snapshot.rs`), and RocksDB, which accesses its files
 //! directly.

@@ -13,15 +13,17 @@
 //! | an attempt with a higher number was refused            | `attempt_already_refused`    |
 //! | anything else                                          | the group is executed now    |
 //!
-//! In the first three cases nothing needs to be stored: a step is booked at most once, so the group can't be booked by
-//! this attempt or by any later one.
+//! In the first three cases, no result is stored. A member is already booked and can't be booked again, so neither this
+//! attempt nor any later one can book the group.
 //!
 //! Invariants
 //! * Either every member books its transfers (*legs*), or none does.
-//! * A void that finds no open hold makes its group fail, even though the same void would succeed on its own.
-//!   Otherwise, two groups that each void the same expired hold and place a new hold could both succeed.
-//! * A group's refusal is stored under an idempotency key for the group as a whole, not under the members' keys. It
-//!   therefore doesn't affect standalone steps or other groups, and their refusals don't affect this group.
+//! * A void that finds no open hold makes its group fail, even though the same void would succeed on its own. A group
+//!   can replace a hold by voiding it and placing a new one. Without this rule, two groups could both replace the same
+//!   expired hold, and the money would be reserved twice.
+//! * A group's refusal is stored under an idempotency key for the group as a whole, not under the members' keys. The
+//!   refusal therefore doesn't prevent a member from being booked later, alone or in another group. Likewise, a step
+//!   that was refused alone or in another group can still be booked in this group.
 //! * A member's conditions are checked against balances that include the legs of earlier members, but not of later
 //!   ones.
 //! * The legs of all members form one chain, with consecutive timestamps.

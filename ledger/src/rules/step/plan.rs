@@ -3,11 +3,10 @@
 //! In each item of a step, the *sources* pay the account `to`, which then pays the *splits* (`transaction.rs`). The
 //! items are planned in order, and each item gets these legs:
 //!
-//! ```text
-//! 1. in a capture, a post or a void for each held leg     source ─► to
-//! 2. a leg for each source that pays anything             source ─► to
-//! 3. a leg for each split that gets anything              to ─► split
-//! ```
+//! 1. For a capture only: one leg for each pending transfer that the hold created for the item. This leg posts or voids
+//!    the pending transfer.
+//! 2. One leg from each source to `to`, unless that source pays nothing.
+//! 3. One leg from `to` to each split, unless that split receives nothing.
 //!
 //! Invariants
 //! * An account's balance is read only after checking that the account is in the step's ledger. Otherwise the result

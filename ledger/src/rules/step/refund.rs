@@ -5,8 +5,8 @@
 //! is repaid before the promotional credit that was spent ahead of it.
 //!
 //! Invariants
-//! * The total refunded on each leg depends only on the total refunded on the item, not on how many refunds there were.
-//!   A leg's total never decreases when the item's total increases.
+//! * Refunding an item in several parts returns the same total on each leg as refunding the same amount all at once.
+//! * A further refund of an item never reduces the total that has been refunded on any of its legs.
 //! * Once an item is fully refunded, each of its legs has been refunded exactly its original amount.
 //! * The rounding rule must never change, because each refund builds on the totals that earlier refunds have stored.
 

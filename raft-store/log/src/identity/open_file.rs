@@ -1,8 +1,8 @@
 //! Keeps the identity file open, to detect that the data directory was emptied, unmounted or replaced.
 //!
 //! Invariants
-//! * A missing identity file is never recreated, because the data volume may have been unmounted. The new file would
-//!   then be written to the wrong volume.
+//! * A missing identity file is never recreated. The file may be missing because the data volume was unmounted, in
+//!   which case a new file would be written to the wrong volume.
 //!
 //! Not here: what a node does while the file is missing (`log/lost_files.rs`).
 

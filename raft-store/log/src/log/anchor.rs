@@ -10,8 +10,8 @@
 //! ```
 //!
 //! Invariants
-//! * The anchor is never ahead of the synced log, and one slot always stays durable while the other is being written. A
-//!   power failure therefore can't make an intact log look damaged.
+//! * A power failure can't make an intact log look damaged. The anchor is never ahead of the synced log, and if the
+//!   write to one slot is torn, the other slot is still valid.
 //! * Both slots are written when the log is opened and when it is closed. After a clean shutdown, the anchor therefore
 //!   gives the exact end of the log even if one slot is damaged.
 //! * Appends and votes never wait for the anchor, which is updated on a background thread (`Lane::Spare`).

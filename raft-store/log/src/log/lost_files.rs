@@ -8,17 +8,18 @@
 //! *identity file* ties the data directory to its node (`identity.rs`), and a *spare* is a segment file that is waiting
 //! to be reused.
 //!
-//! | what is lost                           | action                                                             |
-//! |----------------------------------------|--------------------------------------------------------------------|
-//! | an unpurged segment, or the anchor     | restore it; if that fails, pause the writer until a retry succeeds |
-//! | the log directory or the identity file | pause the writer until the directory or file reappears             |
-//! | a spare or a purged segment            | none, because its contents aren't needed (`segment.rs`)            |
+//! | what is lost                           | what the node does                                                    |
+//! |----------------------------------------|-----------------------------------------------------------------------|
+//! | an unpurged segment, or the anchor     | restores the file; if that fails, pauses log writes and keeps trying  |
+//! | the log directory or the identity file | pauses log writes until the directory or file reappears               |
+//! | a spare or a purged segment            | nothing, because the file's contents aren't needed (`segment.rs`)     |
 //!
-//! A segment can't be restored if its file was truncated, or if it is an older segment that can no longer be read
-//! through its descriptor. In both cases, the log reports the segment as lost and keeps running, so that the node can
-//! take a snapshot and purge the segment.
+//! A segment can't be restored if its file was truncated. Nor can a segment other than the newest be restored if
+//! reading through its descriptor fails. In both cases, the log reports the segment as lost and keeps running, so that
+//! the node can take a snapshot and purge the segment.
 //!
-//! A paused writer acknowledges nothing. To the rest of the node, it looks like a stalled disk.
+//! While writes are paused, the log doesn't acknowledge any records. To the rest of the node, this looks like a stalled
+//! disk.
 //!
 //! Invariants
 //! * Directories and the identity file are never recreated, because they may still exist on a volume that was
@@ -26,8 +27,8 @@
 //! * A lost file is never a fatal error. Stopping would close the file descriptors, which may be the only remaining way
 //!   to read the data.
 //! * Files are copied on the thread that writes the log, so no record is written during a copy.
-//! * The anchor is restored before the segments, so if the node crashes before all segments are restored, recovery
-//!   detects that the log is incomplete.
+//! * The anchor is restored before the segments. If the node crashes before all segments are restored, recovery can
+//!   then tell from the anchor that the log is incomplete.
 //!
 //! Not here: lost state files and snapshot files (`raft-store/src/reader/scrub.rs`).
 

@@ -3,7 +3,7 @@
 //! ```text
 //! …06.segment         07.segment                                     08.segment
 //! [header][..][..]    [header][entry][entry][invalid][entry]  zeros  (no header: was being created)
-//!                                           ^ truncate here, unless a later record shows that this was durable
+//!                                           ^ truncate here, unless a later record proves this one was synced
 //! ```
 //!
 //! Any part of the unsynced data may survive a crash. An invalid record can therefore be followed by valid records and
@@ -17,26 +17,26 @@
 //! a segment. An *older* segment is any segment but the newest. A *fingerprint* identifies the log that a file belongs
 //! to, and must match the fingerprint in the data directory's identity file.
 //!
-//! | recovery finds                                                     | meaning                 | action         |
-//! |--------------------------------------------------------------------|-------------------------|----------------|
-//! | no segments, and the directory was never initialized               | first start             | create the log |
-//! | no segments, but the directory was initialized                     | the log was lost        | fail           |
-//! | a missing, invalid or unreadable older segment that is *covered*   | no longer needed        | skip it        |
-//! | a missing, invalid or unreadable older segment that isn't covered  | damage                  | fail           |
-//! | that the newest segment is unreadable                              | log's end is unknown    | fail           |
-//! | a segment or an anchor with the wrong fingerprint                  | another node's file     | fail           |
-//! | a segment header with an unknown format version                    | from a newer binary     | fail           |
-//! | that the newest segment has no valid header and no durable records | crash while creating it | remove it      |
-//! | an invalid record, and a later record shows that it was durable    | damage                  | fail           |
-//! | that the valid records end before the anchor's position            | the tail was lost       | fail           |
-//! | no valid anchor, but the directory was initialized                 | log's end is unknown    | fail           |
-//! | any other invalid record                                           | the end, or a torn tail | truncate       |
-//! | a valid record that contradicts earlier records                    | damage                  | fail           |
-//! | that two reads disagree about what to remove or truncate           | unreliable disk         | fail           |
-//!
 //! A segment is *covered* if every entry in it and in all earlier segments has been purged, truncated or included in
-//! the node's snapshot. Recovery can skip all of these segments, because the next segment's header contains everything
-//! else that is needed: the vote, and the log id of the preceding entry.
+//! the node's snapshot. Recovery can skip covered segments. It needs only the vote and the last log id from them, and
+//! the next segment's header contains both.
+//!
+//! | situation                                                          | meaning                   | action         |
+//! |--------------------------------------------------------------------|---------------------------|----------------|
+//! | there are no segments, and the directory was never initialized     | this is the first start   | create the log |
+//! | there are no segments, but the directory was initialized           | the log was lost          | fail           |
+//! | a covered older segment is missing, invalid or unreadable          | the segment isn't needed  | skip it        |
+//! | any other older segment is missing, invalid or unreadable          | the log is damaged        | fail           |
+//! | the newest segment is unreadable                                   | the log's end is unknown  | fail           |
+//! | a segment or the anchor has the wrong fingerprint                  | it is another node's file | fail           |
+//! | a segment header has an unknown format version                     | a newer binary wrote it   | fail           |
+//! | the newest segment has neither a valid header nor durable records  | it was never completed    | remove it      |
+//! | a record is invalid, but a later record shows that it was durable  | the log is damaged        | fail           |
+//! | the valid records end before the anchor's position                 | the tail was lost         | fail           |
+//! | there is no valid anchor, but the directory was initialized        | the log's end is unknown  | fail           |
+//! | any other record is invalid                                        | the log ends here         | truncate       |
+//! | a valid record contradicts earlier records                         | the log is damaged        | fail           |
+//! | two reads of the same data disagree on what to remove or truncate  | the disk is unreliable    | fail           |
 //!
 //! Invariants
 //! * Either every acknowledged record is recovered, or recovery fails. There is one exception (decision 0051). The
@@ -46,8 +46,8 @@
 //! * No file is changed until the whole log has been checked. Skipped segments aren't removed until the state machine
 //!   has loaded its state.
 //! * Before recovery skips or truncates anything, it reads the data a second time, and both reads must agree.
-//! * Recovery rewrites the valid records that may not be durable yet. It writes only bytes whose checksums it has
-//!   verified, so a faulty read can't corrupt the log.
+//! * Valid records at the end of the log may be readable without being durable, so recovery writes them again. It
+//!   writes only bytes whose checksums it has verified, so a faulty read can't corrupt the log.
 //! * Records from a torn tail never reappear, because recovery erases them before any new record is written.
 //! * A client can't influence recovery by crafting the contents of an entry, even if those bytes are left over in a
 //!   reused file (`testing/hostile_bodies.rs`).

@@ -1,8 +1,8 @@
 //! Creates, names and recycles the log's segment files.
 //!
 //! ```text
-//! 000000000007.segment   the seventh segment ever created; each record's checksum covers this number
-//! spare-000000000003     a file that is waiting to be used: either filled with zeros, or a purged segment
+//! 000000000007.segment   segment number 7, the seventh segment that this log has created
+//! spare-000000000003     a file that will become a segment; it contains zeros, or the records of a purged segment
 //! ```
 //!
 //! The suffix isn't `.log`, because clean-up jobs delete such files.

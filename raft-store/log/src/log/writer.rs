@@ -4,11 +4,11 @@
 //! Queueing a record starts the writer if it is idle. The writer runs on the log's I/O thread (the *Log lane*), and
 //! repeats these steps until the queue is empty:
 //!
-//! ```text
-//! write   all queued records, with one write per segment  (one job on the Log lane)
-//! sync    fdatasync once, then run the callbacks in order (a second job, so the simulator can crash between them)
-//! mark    if the queue is empty, write a small record that says how far the log is durable (not synced)
-//! ```
+//! 1. Write all queued records, with one write call per segment file.
+//! 2. Call `fdatasync` once, and then run the records' callbacks in order. This step is a separate job on the Log lane,
+//!    so that the simulator can inject a crash between the write and the sync.
+//! 3. If the queue is now empty, write a *mark*: a small record that says how far the log is durable. The mark itself
+//!    isn't synced.
 //!
 //! A single append costs one thread handoff, one write and one sync. The *mark* record shows recovery that the
 //! preceding records were synced. If one of them turns out to be invalid, recovery then reports corruption instead of
@@ -19,7 +19,7 @@
 //!   tail.
 //! * After the first failure nothing is written, and every waiting callback gets the error.
 //! * While log files are missing, the writer pauses and keeps its records queued (`lost_files.rs`).
-//! * A purged segment is reused only after the record of the purge is durable.
+//! * A purged segment is reused only after the log record that describes the purge is durable.
 //!
 //! Not here: backpressure. The queue is bounded by admission control on the leader, and by the replication window on a
 //! follower.

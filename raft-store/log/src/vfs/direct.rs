@@ -1,8 +1,8 @@
 //! Performs large writes with direct I/O (O_DIRECT), bypassing the page cache.
 //!
 //! ```text
-//! offset    page boundary                  page boundary    end
-//!   |  cached  |   direct, a piece at a time    |    cached    |
+//! start of write   page boundary                 page boundary    end of write
+//! |   page cache   |   direct I/O, in chunks     |   page cache   |
 //! ```
 //!
 //! The log is written once and rarely read, so caching it wastes CPU time and evicts more useful pages. The whole pages
