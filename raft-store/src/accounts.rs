@@ -11,9 +11,10 @@
 //! oldest stripe was written.
 //!
 //! Invariants
-//! * An event number is stored for each stripe. The stripe's pages reflect at least all events before that number, and
-//!   the journal contains every event from that number on. During a replay, an account's last event determines its
-//!   balances.
+//! * Each stripe has a stored event number, which records how current the stripe is: its pages reflect at least all
+//!   earlier events. The journal contains every event from that number on.
+//! * Replaying an event that a page already reflects is harmless. Events contain absolute balances, so an account ends
+//!   up with the balances from its last event.
 //! * Every stripe is rewritten within [`STRIPE_AGE_FLUSHES_MAX`] flushes. If there are no more than
 //!   [`ACCOUNTS_PER_STRIPE`] accounts, there is only one stripe, so every flush writes all accounts.
 //!

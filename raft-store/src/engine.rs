@@ -9,8 +9,8 @@
 //!   of the batches.
 //! * Every batch that was written before a successful [`Engine::flush`] is durable. Later batches may be lost.
 //! * Rows can also be bulk-loaded, independently of the batches: [`Engine::stage`] collects them, and
-//!   [`Engine::ingest`] atomically makes them visible and durable. Nothing on disk may refer to these rows until they
-//!   have been ingested. At worst, a crash then leaves some unreferenced rows behind.
+//!   [`Engine::ingest`] atomically makes them visible and durable. The caller must ingest the rows before it writes
+//!   anything that refers to them. A crash can then leave unreferenced rows behind, but never a dangling reference.
 //! * Only one thread writes at a time (`Lane::Flush`). Any number of threads may read.
 //!
 //! Not here: what keys and values mean (`schema.rs`), checksums (`codec.rs`), and when to flush (`flush.rs`).

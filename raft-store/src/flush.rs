@@ -1,12 +1,12 @@
 //! Schedules flushes, which write the in-memory changes to disk as one atomic batch while further entries are applied.
 //!
-//! As with an LSM tree's memtable, the write buffers are first made read-only (*sealed*). A background thread (the
-//! *Flush lane*) then writes them:
+//! As with an LSM tree's memtable, the write buffers are first made read-only (*sealed*), and are then written by a
+//! background thread (the *Flush lane*):
 //!
-//! ```text
-//! apply:  … seal ─┬─ continues; lookups still see the sealed buffers ── switches to the new FlushedState, drops them
-//! Flush lane:     └─ pages, index runs, rows, header -> write -> flush -> a step of each merge ┘
-//! ```
+//! 1. The state machine seals the buffers, and continues to apply entries. Lookups still search the sealed buffers.
+//! 2. The Flush lane writes one batch that contains the new pages, index runs, other rows and the state's header. It
+//!    makes the batch durable, and then does a bounded amount of index compaction (`runs/merge.rs`).
+//! 3. The state machine switches to the new view of the disk (`FlushedState`), and drops the sealed buffers.
 //!
 //! Invariants
 //! * A batch contains all sealed buffers, together with the header that records the last applied entry. After a crash,

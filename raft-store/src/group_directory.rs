@@ -4,17 +4,17 @@
 //! diverged, that it has lost acknowledged entries, or that the leader's log contradicts entries that it has committed.
 //!
 //! ```text
-//! group-0/CURRENT          names the state in use, with a checksum: "state-3 8bca2f31"
+//! group-0/CURRENT          the name of the active state directory, and a checksum: "state-3 8bca2f31"
 //! group-0/state-3/         the key-value engine's files
-//! group-0/state-3/DAMAGED  describes damage that was found in this state
-//! group-0/snapshots/       snap-<index>-<term>[.<n>]/, complete ones only, and building/
+//! group-0/state-3/DAMAGED  a description of damage that was found in this state
+//! group-0/snapshots/       complete snapshots in snap-<index>-<term>[.<n>]/, and an unfinished snapshot in building/
 //! group-0/incoming/        a snapshot that is being received
 //! group-0/repair/          a snapshot that is being fetched to repair the state
-//! group-0/replacement/     that snapshot, once it is verified
-//! group-0/repairs          when each repair began
-//! group-0/unconfirmed      names a state that was copied from a peer, until the other voters have confirmed it
-//! group-0/digests          this replica's recent digests
-//! group-0/FENCED           the reason why this replica must not start with this state
+//! group-0/replacement/     a verified snapshot that will replace a damaged state
+//! group-0/repairs          the start time of each repair
+//! group-0/unconfirmed      marks a state that was copied from a peer, until the other voters have confirmed the copy
+//! group-0/digests          recent checksums (digests) of this replica's state
+//! group-0/FENCED           the fence file, which contains the reason why this replica must not start
 //! ```
 //!
 //! Invariants

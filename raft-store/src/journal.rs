@@ -4,8 +4,8 @@
 //! be decoded separately.
 //!
 //! ```text
-//! page   first_timestamp u64 | transfer_floor u64 | ends u16 x count | events …
-//! event  marks u16 | varint fields, zero ones omitted (see `put_event`) | text, if any
+//! page   first_timestamp u64 | transfer_floor u64 | end offset of each event, u16 | events …
+//! event  u16 (the event's kind, and which optional fields follow) | fields (see `put_event`) | strings, if any
 //! ```
 //!
 //! `first_timestamp` is the timestamp of the page's first event. `transfer_floor` is the highest timestamp of any

@@ -2,10 +2,11 @@
 //!
 //! Invariants
 //! * A new database is created only when the node starts for the first time.
-//! * SST files, snapshots, and damaged log segments that recovery has skipped aren't deleted until the state has
-//!   loaded, and it is certain that there is no gap between the state and the log.
-//! * The state is first opened read-only, because RocksDB would otherwise delete any SST files that its manifest
-//!   doesn't list.
+//! * SST files, snapshots and damaged log segments are deleted only after two conditions are met: the state has loaded,
+//!   and the log is known to continue from that state without a gap. Until then, these files may hold the only copy of
+//!   some data.
+//! * The state is first opened read-only. When RocksDB opens a database for writing, it deletes any SST files that its
+//!   manifest doesn't list, so a damaged manifest could cause it to delete live data.
 //!
 //! Not here: recovering the log (`raft-store/log`), preparing a replacement for the state (`snapshot/repair.rs`).
 

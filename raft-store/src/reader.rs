@@ -1,8 +1,8 @@
 //! Serves queries from the applied state. Each response is consistent as of one log index, and includes that index.
 //!
-//! ```text
-//! read lock { in-memory data, applied log index, view of the disk } -> (read threads: the disk) -> response
-//! ```
+//! A query takes the read lock, and collects the data that it needs from memory, the applied log index, and an
+//! immutable view of the on-disk state. It then releases the lock. If the query also needs data from disk, a background
+//! thread reads the data through that view.
 //!
 //! All accounts are in memory, and so are the transfers since the last flush. Older transfers are in the on-disk
 //! journal, and are found through the indexes by id, account or reference (`runs.rs`), or by a scan.

@@ -5,18 +5,20 @@
 //! majority is lost, and accepts losing the entries that only the lost nodes had. The survivor keeps even those log
 //! entries that it doesn't know to be committed, because the old leader may have acknowledged them to clients.
 //!
-//! ```text
-//! Survivor::open ─► begin ─► add_committed ─► finish: new membership, audit record, writes suspended
-//! reads only        marks    (from a backup)          snapshots get the new cluster id
-//!                   the directory                     new cluster id, and the mark removed, in one write
-//! ```
+//! 1. [`Survivor::open`] reads the node's directory, without changing it.
+//! 2. [`Survivor::begin`] marks the directory as being recovered.
+//! 3. [`Recovery::add_committed`] appends any committed entries that the survivor lacks and a backup can supply.
+//! 4. [`Recovery::finish`] appends entries that make the survivor the only member, add an audit record and suspend
+//!    writes. It then relabels the snapshots with the new cluster id. Finally, a single write stores the new cluster id
+//!    and removes the mark.
 //!
 //! Invariants
-//! * `begin` marks the directory as being recovered, and the last write in `finish` removes the mark. A node refuses to
-//!   start while the mark is present.
+//! * A node refuses to start while its directory is marked as being recovered, so it never runs with a partly recovered
+//!   log.
 //! * An interrupted recovery can simply be repeated. [`Survivor::open`] ignores any entries that the interrupted
 //!   `finish` appended, and sees only the old cluster's history.
-//! * Damaged log segments are skipped if the snapshot covers them. The node removes them once its state has loaded.
+//! * A damaged log segment is skipped if the snapshot already includes its entries. The node deletes the segment later,
+//!   once it has loaded its state.
 //! * Recovery refuses to run if the directory is in use, if the replica has taken itself out of service (see the fence
 //!   file in `group_directory.rs`), or if its state is waiting to be repaired.
 //!

@@ -1,15 +1,15 @@
 //! Restores a backup into an empty data directory. The node becomes the only member of a new cluster, which other nodes
 //! can then join.
 //!
-//! ```text
-//! snapshot files -> incoming/ (verified) -> installed -> entries applied up to the target -> new snapshot
-//!                                                          └ then in memory only, up to the next recorded digest
-//! finally, a new log follows that snapshot: { vote, members = this node, an audit record, writes suspended }
-//! ```
+//! 1. The files of the backup's snapshot are copied to `incoming/`, verified, and installed as the state.
+//! 2. Log entries are applied up to the restore point (the *target*), and a new snapshot is taken.
+//! 3. Further entries are applied in memory only, up to the next point at which the backup recorded a digest (checksum)
+//!    of the state. Comparing the digests verifies the restore.
+//! 4. A new log is started after the new snapshot. It contains the node's vote, and entries that make this node the
+//!    only member, add an audit record and suspend writes.
 //!
-//! A restore runs the same code that a replica uses to receive a snapshot and apply log entries. It applies the entries
-//! up to the restore point (the *target*). Entries after the target are applied in memory only, so that the result can
-//! be checked against the next state digest that the backup recorded. An interrupted restore can be resumed.
+//! A restore runs the same code that a replica uses to receive a snapshot and apply log entries. An interrupted restore
+//! can be resumed.
 //!
 //! Invariants
 //! * A node refuses to start while the directory contains the file [`crate::UNFINISHED_RESTORE_FILE`].

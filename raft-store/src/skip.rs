@@ -2,18 +2,17 @@
 //! node's log.
 //!
 //! If an assertion fails while an entry is applied, the process exits on every replica, and again after each restart.
-//! This module finds the entry by replaying the log in memory until an assertion fails. It then derives a confirmation
-//! code from the entry, the preceding state and the node id. The codes let an operator confirm that all members fail on
-//! the same entry in the same state, before marking the entry. When a node later applies a marked entry, it doesn't
-//! execute the entry's requests (`StateMachine::apply_skipped`).
+//! Skipping the entry lets the cluster continue:
 //!
-//! ```text
-//! flushed state ─► replay the log in memory ─► an assertion fails ─► confirmation code
-//! all members' codes are confirmed ─► each member rewrites the entry: same log id and requests, marked as skipped
-//! ```
+//! 1. On each member, the log is replayed in memory from the last flush until an assertion fails. A confirmation code
+//!    is derived from the failing entry, the preceding state and the node id.
+//! 2. An operator supplies all members' codes, to confirm that every member fails on the same entry in the same state.
+//! 3. Each member rewrites the entry in its log. The entry keeps its log id and requests, but is marked as skipped.
+//! 4. When a node later applies the marked entry, it doesn't execute the requests (`StateMachine::apply_skipped`).
 //!
 //! Invariants
-//! * An entry is marked only if this binary can't apply it, and only if the flushed state doesn't include it.
+//! * An entry is marked only if this binary can't apply it. An entry whose effects have already been flushed is never
+//!   marked.
 //! * Only entries that contain client requests can be skipped. Changes to the membership, the cluster version or tokens
 //!   use other kinds of entry, and are never skipped.
 //! * An interruption leaves the entry either marked or unchanged.

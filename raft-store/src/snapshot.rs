@@ -1,11 +1,15 @@
 //! Builds, retains and removes Raft snapshots. A snapshot is a RocksDB checkpoint of the state with a manifest, and is
 //! sent to nodes that are too far behind to catch up from the log.
 //!
-//! ```text
-//! build     flush -> checkpoint (hard links) -> read its header -> checksum and verify new files -> manifest -> rename
-//! receive   offer -> which files are missing? -> chunks, verified per file -> open and verify  (`snapshot/receive.rs`)
-//! install   links into a new state directory -> open, compare with the manifest -> CURRENT     (`snapshot/install.rs`)
-//! ```
+//! To build a snapshot, the node:
+//!
+//! 1. Flushes the state, and creates a checkpoint, which hard-links the state's SST files.
+//! 2. Reads the state's header from the checkpoint.
+//! 3. Computes the checksums of the files that are new since the previous snapshot, and verifies their contents.
+//! 4. Writes the manifest, and renames the directory into place.
+//!
+//! A node that is offered a snapshot requests the files that it lacks, and verifies them (`snapshot/receive.rs`). It
+//! then creates a new state directory from those files, and switches to that directory (`snapshot/install.rs`).
 //!
 //! Invariants
 //! * The manifest's log id, membership and digest are read back from the checkpoint, not taken from memory.

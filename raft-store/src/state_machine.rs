@@ -1,16 +1,18 @@
 //! Raft's state machine: applies each committed entry by loading the records that it needs from disk, running the
 //! ledger's rules, and replying.
 //!
-//! ```text
-//! entry -> decode -> find records that aren't in memory -> read them from disk -> write lock { load, execute, unload }
-//!       -> replies -> a flush, if one is due (flush.rs)
-//! ```
+//! 1. Decode the entry, and determine which of the records that it needs aren't in memory.
+//! 2. Read those records from disk.
+//! 3. Take the write lock, add the records to the in-memory state temporarily, execute the entry's requests, and remove
+//!    the added records again.
+//! 4. Send the replies, and start a flush if one is due.
 //!
 //! Invariants
 //! * Applying is deterministic: an entry's effect depends only on that entry and the earlier ones, never on a clock,
 //!   randomness or the machine. Time comes from the entry's timestamp, which is adjusted so that it always increases.
-//! * Operators can suspend writes, and the suspension is itself a log entry. A request isn't executed if its caller's
-//!   writes are suspended at that point in the log, even if a node had already admitted the request.
+//! * Operators can suspend writes, and the suspension is itself a log entry. If a request follows that entry in the log
+//!   and the suspension applies to its caller, the request isn't executed, even if a node admitted it before the
+//!   suspension.
 //! * Every proposer that is waiting for an entry gets a reply, but only after the entry has been applied.
 //! * The replica stops if this binary can't decode an entry, or if any disk error occurs.
 //!

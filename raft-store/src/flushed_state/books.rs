@@ -1,10 +1,11 @@
 //! Rebuilds the ledger's in-memory state (`Books`) from disk, using several threads. With millions of accounts, this
 //! takes most of a restart's time.
 //!
-//! ```text
-//! read a part of the account pages ─┬─► roll the balances forward through the journal ─┬─► Books
-//! read another part ────────────────┴─► index the ids ─────────────────────────────────┘
-//! ```
+//! The work has two phases, each of which uses two threads:
+//!
+//! 1. Each thread reads half of the stored accounts.
+//! 2. One thread brings the balances up to date by replaying the journal (the history of balance changes). Meanwhile,
+//!    the other thread builds the index of account ids.
 //!
 //! Invariants
 //! * The threads only read from the engine, share no mutable data, and are joined before the call returns. The result

@@ -4,10 +4,11 @@
 //! was used by a transfer that failed, and can't be used again. The index consists of sorted runs with Bloom filters
 //! (`runs.rs`).
 //!
-//! ```text
-//! memory   id range of each run -> its cached filter pages                             -> candidates
-//! disk     the other filter pages -> index pages -> journal pages, rows of burnt ids   -> results
-//! ```
+//! 1. Each run records the range of ids that it contains. An id is ruled out for a run if it lies outside that range,
+//!    or if a cached page of the run's filter excludes it. This step doesn't read the disk.
+//! 2. For the remaining ids, the lookup reads any filter pages that aren't cached, and then the index pages.
+//! 3. For each match in the index, the lookup reads the transfer from the journal, or the row that records the burnt
+//!    id.
 //!
 //! Invariants
 //! * A call reads each page at most once.

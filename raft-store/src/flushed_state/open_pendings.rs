@@ -7,8 +7,8 @@
 //! Invariants
 //! * A lookup either misses, or returns the same result as the disk would. The cache is empty after a restart.
 //! * A transaction's *hold* consists of one or more pending transfers (*legs*). Looking up a hold returns either all of
-//!   its legs or none. This is because the legs are always resolved together, and because the cache finds a hold
-//!   through its first leg, which is evicted before the others.
+//!   its legs or none. The legs are always resolved together, so only eviction can remove some of them and leave
+//!   others. Eviction removes the first leg first, and without that leg the cache can't find the hold at all.
 
 use jangbu_ledger::{EventKind, EventNumber, HashKey, IdHash, LegRange, Sealed, StepKey, Transfer, TransferId};
 

@@ -4,13 +4,13 @@
 //! Invariants
 //! * Text, refund and author rows are immutable. A reader sees the state as of one flush, and ignores rows that were
 //!   written by later flushes.
-//! * Overdraft limits and closed periods are overwritten in place, like account pages. They are therefore never read
-//!   while a flush is running.
+//! * Overdraft limits and closed periods are overwritten in place, like account pages. To avoid seeing values that are
+//!   too new, the node never reads them while a flush is running.
 //! * Each refund row stores the total refunded so far. If the refunded transfer belongs to a transaction step, the
 //!   latest total is also stored in a summary row. A step's summary rows are adjacent, so one seek finds the totals for
 //!   all of its transfers, however many refunds there were.
-//! * A summary row is overwritten by later refunds. If a reader finds a summary row from a later flush than its own, it
-//!   falls back to the immutable refund rows.
+//! * Later refunds overwrite a summary row. If a reader finds a summary row that is newer than its view of the state,
+//!   it reads the total from the immutable refund rows instead.
 //!
 //! Not here: the keys of these tables (`schema.rs`), and their changes since the last flush (`ledger`'s Books).
 

@@ -4,10 +4,10 @@
 //! A step's *key* is the identifier under which the step is stored. All attempts at a step share the same key. The
 //! index consists of sorted runs with Bloom filters (`runs.rs`).
 //!
-//! ```text
-//! key -> filter of each run of steps -> a page of the run ─┬─► position of the legs  -> pages of the journal
-//!                                                          └─► "refused"             -> the row of the last attempt
-//! ```
+//! 1. A lookup checks the key against each run's filter. If the key may be in the run, it reads the relevant index
+//!    page.
+//! 2. If the step was booked, the index gives the position of its legs, and the lookup reads them from the journal.
+//! 3. If the step was only refused, the lookup reads the row that records the latest refused attempt.
 //!
 //! Invariants
 //! * A key appears in the index at most twice: it is added when the step is first refused, and when the step is booked.

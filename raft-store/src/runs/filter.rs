@@ -2,8 +2,8 @@
 //! two bytes per key, and each probe reads one cache line.
 //!
 //! ```text
-//! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each covers an equal range of hashes
-//! in memory       ■■■■■■■■ □□□□□□□□                        chunks that fit the budget, loaded when first probed
+//! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each page covers an equal range of hashes
+//! in memory       ■■■■■■■■ □□□□□□□□                        ■ loaded   □ fits in the memory budget, but not loaded yet
 //! ```
 //!
 //! Filters aren't read at startup. They are loaded on demand, in chunks of several pages. If clients use increasing

@@ -2,7 +2,8 @@
 //! Merges are incremental, and advance by a bounded *step* after each flush.
 //!
 //! ```text
-//! level 0   ■ ■ ■ ■   ->   level 1   ■■■■ …   four of those   ->   level 2 …
+//! four runs at level 0 -> one run at level 1
+//! four runs at level 1 -> one run at level 2, and so on
 //! ```
 //!
 //! Each level has at most one merge in progress. After a flush of n key-value pairs, every merge advances by at least
@@ -20,7 +21,8 @@
 //! Invariants
 //! * A crash during a merge doesn't leave any output behind. A crash just after a merge leaves a run that isn't yet in
 //!   the *catalogue* (the list of live runs), and that run is deleted at startup.
-//! * The inputs of a merge are deleted only when the on-disk catalogue no longer lists them, and no reader uses them.
+//! * A merge's input runs are kept until the on-disk catalogue no longer lists them and all readers have finished with
+//!   them.
 //! * A merge neither adds nor loses a pair.
 //!
 //! Not here: when a step is taken (`flush/flusher.rs`).

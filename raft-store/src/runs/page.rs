@@ -1,9 +1,12 @@
 //! Encodes a page of an index run: sorted key-value pairs, delta-encoded.
 //!
 //! ```text
-//! page   count | base value | pairs …
-//! pair   key minus the previous key | value minus the previous value (if the key is the same) or minus the base
+//! page   number of pairs | base value | pairs …
+//! pair   key delta | value delta
 //! ```
+//!
+//! A key is stored as its difference from the previous key. If the two keys are equal, the value is stored as its
+//! difference from the previous value. Otherwise, it is stored as its difference from the page's base value.
 
 use jangbu_raft_log::error::StoreError;
 

@@ -1,19 +1,21 @@
 //! Stores an incoming snapshot file by file, so that an interrupted transfer loses at most the current file.
 //!
 //! ```text
-//! incoming/snap-<index>-<term>/jangbu.manifest      what is being received
-//!                              000012.sst           complete, verified and synced
-//!                              000013.sst.part      incomplete
+//! incoming/snap-<index>-<term>/jangbu.manifest      the manifest, which lists the snapshot's files
+//!                               000012.sst           a file that is complete, verified and synced
+//!                               000013.sst.part      a partly received file
 //! ```
 //!
 //! Invariants
 //! * A received snapshot is opened, read and compared with its manifest before it is acknowledged. If it is invalid, it
 //!   is refused, and the replica keeps its state.
 //! * The suffix `.part` is removed only after the file has been verified against its checksum and synced.
-//! * If the durable log or state already covers the snapshot, the sender is told so, and nothing is transferred.
+//! * If this replica has already applied the snapshot's entries and stored them durably, it tells the sender, and
+//!   nothing is transferred.
 //! * If this binary doesn't support the snapshot's version, the replica stops, because it can no longer follow the
 //!   cluster.
-//! * Files from an interrupted attempt are reused only if the manifest is identical, and are verified again.
+//! * Files from an interrupted transfer are reused only if the new transfer has an identical manifest. Reused files are
+//!   verified again.
 //!
 //! Not here: the network stream (`node/src/peers/snapshot_receiver.rs`), and installing the snapshot (`install.rs`).
 

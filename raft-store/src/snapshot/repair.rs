@@ -1,16 +1,14 @@
 //! Replaces a corrupt state with a verified snapshot, and keeps the log and the vote.
 //!
-//! ```text
-//! this node's snapshot ─┐                                        when the store is next loaded
-//!                       ├─► repair/ ─ verify ─► replacement/ ─────────────────────────────────► state-N+1
-//! a peer's snapshot ────┘
-//! ```
+//! 1. The node puts a snapshot in `repair/`: either its own newest snapshot, or one that it fetches from a peer.
+//! 2. Once the snapshot is verified and durable, its directory is renamed to `replacement/`.
+//! 3. The next time that the store is loaded, the replacement is installed as a new state directory.
 //!
 //! The replacement may be older than the corrupt state, because the log supplies the entries that follow it.
 //!
 //! Invariants
-//! * `replacement/` is created by an atomic rename, and only after the snapshot is verified and durable. After a crash,
-//!   each step can be repeated.
+//! * `replacement/` never holds an unverified snapshot, because the rename is atomic. After a crash, each step can
+//!   safely be repeated.
 //! * The corrupt state is deleted only after its replacement has loaded.
 //! * The node's Raft vote never moves backwards.
 //! * A log entry is removed only if the replacement already includes it, or if it conflicts with the replacement's
