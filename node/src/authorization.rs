@@ -1,11 +1,11 @@
 //! Decides what each caller may do: which RPCs it may call, which ledgers it may access, and at what rate.
 //!
-//! ```text
-//! certificate or token ─► credentials ─► Grant (name, roles, ledgers) ─► required_roles ─► the call's Authorization
-//! ```
+//! `credentials.rs` verifies the caller's certificate or token, and produces a `Grant`: the caller's name, its roles
+//! and the ledgers that it may access. If the grant has the roles that the RPC requires (`required_roles`), the call
+//! receives an `Authorization`.
 //!
 //! Invariants
-//! * Deny by default: an RPC that is neither in `operations.rs` nor in the table here is refused to every caller.
+//! * Access is denied by default. If an RPC isn't listed in `operations.rs` or in this file, nobody can call it.
 //! * A call is authorized before its message is read. The contents of a write may require further roles or access to
 //!   particular ledgers, so a write is checked again once it is decoded. A call that fails either check has no effect.
 //! * Without TLS, callers can't be authenticated, and every caller may do everything: see `tls.mode` in `config.rs`.

@@ -4,18 +4,20 @@
 //! *log time* (the source of log entries' timestamps) follows a node's wall clock only if a majority confirms that
 //! clock. Nodes exchange clock readings periodically (`group/digests.rs`), and each node evaluates its own clock:
 //!
-//! ```text
-//! a majority, including this node, agrees with it   log time follows the clock (`log_time.rs`)
-//! a majority agrees on a different time             the clock is wrong: this node steps down (`group/step_down.rs`)
-//! neither: too few respond, or all differ           log time advances by the monotonic clock
-//! ```
+//! * If a majority (including this node) agrees with this node's clock, the clock is *confirmed*, and log time follows
+//!   it (`log_time.rs`).
+//! * If a majority agrees on a different time, this node's clock is *wrong*. If the node is the leader, it steps down
+//!   (`group/step_down.rs`).
+//! * If too few nodes respond, or their clocks all differ, there is no verdict. Log time then advances with the node's
+//!   monotonic clock.
 //!
 //! Invariants
 //! * Only a majority can declare a clock wrong. If no majority agrees on a time, all nodes continue.
-//! * If a node's clock was declared wrong, and no majority has confirmed it since the process started, the node can't
-//!   timestamp entries. Losing contact with its peers doesn't change that: the node assumes that unreachable peers
-//!   still agree with the last known majority. If all remaining nodes are in this state, writes stop until one of their
-//!   clocks is corrected (decision 0022).
+//! * A node can't timestamp entries if its clock is wrong and hasn't been confirmed at any time since the process
+//!   started, because the node then has no trusted time to count from.
+//! * Such a node still considers its clock wrong after it loses contact with its peers: it assumes that they still
+//!   agree on the time that the majority last reported. If all remaining nodes are in this state, writes stop until one
+//!   of their clocks is corrected (decision 0022).
 //! * Only timestamping depends on the clock. A node with a wrong clock still votes, replicates and serves clients.
 //!
 //! Not here: how log time advances (`log_time.rs`), and the order of entries, which doesn't depend on clocks

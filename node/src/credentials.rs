@@ -2,9 +2,9 @@
 //!
 //! Invariants
 //! * A credential that expires, is revoked or is suspended also stops working on open connections and streams.
-//! * A node that has just started may not know yet that an API token was revoked. If a call uses an API token and would
-//!   change something, it therefore waits until the node has caught up with the log. Reads, and calls with other
-//!   credentials, don't wait.
+//! * A node that has just started may not know yet that an API token was revoked. A call that uses an API token to make
+//!   a change therefore waits until the node has caught up with the log. Reads don't wait, and neither do calls that
+//!   use other credentials.
 //! * If a caller sends a token, the caller's certificate is ignored. If the token is invalid, the call fails.
 //!
 //! Not here: signatures of certificates (`transport`), the formats (`proto::identity`, `proto::token`), how tokens are

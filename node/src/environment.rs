@@ -4,8 +4,8 @@
 //! runs the production code. Timers need no interface: they are always `tokio::time`, which a simulation can advance.
 //!
 //! Invariants
-//! * The system clock and the operating system's randomness are read in this file and nowhere else in this crate
-//!   (`clippy.toml` names the replacements).
+//! * Within this crate, only this file reads the system clock or the operating system's random numbers. All other code
+//!   uses `Clock` and `Entropy`. Clippy enforces this rule (see `disallowed-methods` in `clippy.toml`).
 //!
 //! Not here: the definitions of the disk interfaces (`raft-store`), which [`StoreEnv`] merely bundles.
 

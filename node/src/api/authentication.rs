@@ -4,8 +4,8 @@
 //! * Every request on the client port, and every forwarded request, carries an [`Authorization`].
 //! * Only a node can call the peer port, and only a cluster member can make a call on behalf of another caller.
 //! * The peer port serves only `cluster.v1.Peer`, `Identify` and `FORWARDED_CALLS`.
-//! * A read replica may make only `READ_REPLICA_CALLS`. The caller's certificate, not the cluster's membership,
-//!   determines whether the caller is a read replica.
+//! * A read replica may make only the calls in `READ_REPLICA_CALLS`. The node recognizes a read replica by its
+//!   certificate, not by looking it up in the cluster's membership.
 //! * If the caller is a removed or unknown node, the peer port refuses the call before reading the message, which may
 //!   be large.
 //!

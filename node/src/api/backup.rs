@@ -1,12 +1,13 @@
 //! Streams this node's newest snapshot and its Raft log to a backup client. A peer that is repairing its state also
 //! downloads the snapshot this way.
 //!
-//! ```text
-//! ReadSnapshot   (nothing) -> manifest          file, offset -> chunk chunk … end          file, offset -> …
-//! ReadLog        last entry that the client has -> entries … mark,  entries … mark,  …
-//! ```
+//! There are two calls:
 //!
-//! A *mark* identifies the replica's state after the preceding entries, so that a restore can verify its result.
+//! * `ReadSnapshot`: The client first requests the snapshot's manifest. It then requests one file at a time, by name
+//!   and offset, and the node sends the rest of that file in chunks.
+//! * `ReadLog`: The client specifies the last entry that it already has, and the node streams the entries that follow.
+//!   After each series of entries, the node sends a *mark*, which identifies the replica's state at that point. A
+//!   restore uses the mark to verify its result.
 //!
 //! A slow client delays only itself. The node sends no more than the client's flow-control window, and reads a chunk
 //! from disk only after the previous chunk was sent.
@@ -15,9 +16,10 @@
 //! * Only applied entries are sent, so every entry in a backup is committed.
 //! * The log is sent without a gap. The call fails if needed entries were purged, or if this log has a different entry
 //!   at the index of the client's last entry.
-//! * A stream ends with the status OK only if the call has succeeded. A slow client can't miss an error.
-//! * A client that makes no progress is disconnected, because it would otherwise keep the snapshot's disk space from
-//!   being freed.
+//! * A stream ends with the status OK only if the call has succeeded. An error is delivered even if the client is slow
+//!   and the queue of replies is full.
+//! * A client that stops making progress is disconnected. Otherwise the snapshot that it is reading would occupy disk
+//!   space indefinitely.
 //! * While a client is reading a snapshot, the node postpones taking a new one. A new snapshot would trigger a purge of
 //!   the log entries that the client needs next.
 //! * While a client is reading the log, a purge retains the entries that the client hasn't received yet, within the

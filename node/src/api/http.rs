@@ -1,8 +1,8 @@
 //! The HTTP/JSON API for clients: authorizes each request, reads its body, runs its operation and records metrics.
 //!
-//! ```text
-//! headers ─► route ─► authorization ─► capacity ─► body ─► operation ─► JSON, or a problem (RFC 9457)
-//! ```
+//! A request is routed, authorized and checked against the node's capacity, based on its headers alone. The node then
+//! reads the body and runs the operation. The response is the result in JSON, or an error in the problem details format
+//! (RFC 9457).
 //!
 //! Invariants
 //! * If a request is refused because of its headers or a full queue, its body is neither buffered nor parsed.

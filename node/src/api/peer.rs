@@ -4,8 +4,8 @@
 //! Invariants
 //! * A call has no effect until its *envelope*, which identifies the cluster and both nodes, is checked. A message is
 //!   refused if its sender has since been removed from the cluster (`peers/envelope.rs`).
-//! * This replica stops permanently if a leader reports that the replica has lost entries (`peers/lost_entries.rs`), or
-//!   if a leader's log is missing an entry that this replica knows to be committed.
+//! * This replica stops permanently if a leader reports that the replica has lost entries (`peers/lost_entries.rs`). It
+//!   also stops if it knows that an entry is committed, but finds that the leader's log doesn't contain that entry.
 //!
 //! Not here: the calling side (`peers`), who may become a member (`group/membership.rs`).
 

@@ -2,21 +2,18 @@
 //!
 //! Changing a token, a quota, the list of suspended callers or the cluster version takes a single log entry. Applying
 //! that entry also produces the audit record. Other actions, such as a membership change, are recorded by separate
-//! entries called *notes*, usually one before the action and one after it:
-//!
-//! ```text
-//! operator ─► leader ─► note: requested ─► the action (`membership.rs`, …) ─► note: outcome
-//! ```
+//! entries called *notes*. Usually the leader commits one note to record the request, performs the action (see
+//! `membership.rs`, for example), and then commits a second note to record the outcome.
 //!
 //! A cluster below version 2 has no audit trail, and doesn't write notes.
 //!
 //! Invariants
 //! * A membership change, or a leadership transfer by an operator, runs only after its request is recorded. The
 //!   creation of a cluster is recorded afterwards, because no log exists before it.
-//! * Actions on a single node (drain, snapshot) and reads of the whole state (backup, export) may be needed when the
-//!   quorum is lost. If their note isn't committed in time, they therefore run anyway.
-//! * If the cluster explicitly refuses such a note, the action doesn't run. The cluster refuses a note only if the
-//!   caller is suspended, which a lagging node may not know yet.
+//! * Actions on a single node (drain, snapshot) and reads of the whole state (backup, export) run even if their note
+//!   can't be committed in time, because an operator may need them when the quorum is lost.
+//! * However, such an action doesn't run if the cluster explicitly refuses its note. That happens only if the caller is
+//!   suspended. The node that received the call may be lagging, and so may not have known about the suspension.
 //! * A change of tokens or quotas is first validated against the state, and isn't proposed if it would be refused. A
 //!   tenant that has reached its token limit therefore can't fill the log with refused changes.
 //! * The cluster version is raised only when every member reports that its binary supports the new version. Read

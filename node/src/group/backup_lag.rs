@@ -11,8 +11,8 @@
 //! * Only entries that can affect accounts, transfers, tokens or quotas count as changes. Entries for elections,
 //!   memberships, the cluster version and audit notes don't count. The entry that records a backup's index is itself an
 //!   audit note, so it doesn't create new lag.
-//! * If the search reaches an entry that was already purged, the lag is measured from the time when the backup last
-//!   recorded its index.
+//! * If the search reaches an entry that was already purged, the time of the oldest change is unknown. The lag is then
+//!   measured from the time when the backup last recorded its index.
 //!
 //! Not here: recording a backup's report (`administration.rs`).
 

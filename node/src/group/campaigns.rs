@@ -6,7 +6,7 @@
 //! delays its campaign:
 //!
 //! * after a failed election, for a period that doubles with each term in which nothing is committed;
-//! * after a slow sync during an election, to give the next node in the sequence time for an equally slow sync;
+//! * after a slow disk sync during an election, because the next sync, on another node, may be just as slow;
 //! * after stepping down, so that it doesn't regain the leadership before its successor is ready.
 //!
 //! Invariants

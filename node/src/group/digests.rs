@@ -11,8 +11,9 @@
 //!
 //! Invariants
 //! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from the replica's own.
-//!   Fencing means that the process exits, and refuses to start again until the state has been rebuilt. A learner
-//!   counts itself as one more voter when it computes that majority.
+//!   Fencing means that the process exits, and refuses to start again until the state has been rebuilt.
+//! * A learner fences itself by the same rule, except that it needs a majority of the group formed by the voters and
+//!   itself.
 //! * If digests differ but no majority contradicts this replica, the replica logs an error and keeps running.
 //!
 //! Not here: computing the digest (`ledger`), fencing (`raft-store`), and evaluating the clocks (`clock_skew.rs`) and

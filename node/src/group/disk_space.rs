@@ -2,28 +2,25 @@
 //!
 //! Each node measures its own disk, and reports the result when a peer polls it (`digests.rs`).
 //!
-//! ```text
-//! disk   | used | room | reserve for open pending transfers | margin |
-//! ```
-//!
 //! Posting, voiding or expiring a pending transfer writes one more change event, and must remain possible when the disk
 //! is nearly full. The *reserve* is the space set aside for those events. The *margin* allows for the data that is
 //! written between two reports. A disk is *low* when its free space is less than the reserve plus the margin.
 //!
-//! Capturing a transaction's hold may book additional transfers, such as fees (*splits*). No space is reserved for
+//! Capturing a transaction's hold may book additional transfers, such as fees (*splits*). The reserve doesn't cover
 //! splits, because a hold doesn't declare them in advance. When a disk is low, splits may use half of the margin
 //! instead, so that holds can still be captured.
 //!
 //! Invariants
-//! * Requests aren't refused for lack of space as long as a quorum has space. A node whose own disk is full stops when
-//!   a write fails, and the other nodes continue.
+//! * Requests aren't refused for lack of space as long as a quorum has space. If one node's disk fills up, that node
+//!   stops at its first failed write, and the other nodes continue.
 //! * A node that has never reported, or can't measure its disk, is assumed to have space.
 //! * The last report of an unreachable node stays valid, because the node may have stopped with a full disk.
 //! * Space is reserved for a new pending transfer as soon as its request is admitted. Otherwise the transfers admitted
 //!   between two reports could need more space than the margin provides.
-//! * On a low disk, splits are also counted as soon as they are admitted. Each report states how many change events the
-//!   disk can hold in total. A node compares that limit with the current number of events, so the check includes events
-//!   that were booked through other nodes since the report.
+//! * When a disk is low, space for splits is likewise reserved as soon as their request is admitted. Other nodes may be
+//!   admitting splits too, so a report states the total number of change events that the disk can hold, rather than the
+//!   number that can still be added. Each node compares that total with the current number of events in its replica,
+//!   which includes the splits that other nodes have admitted and booked since the report.
 //! * An event doesn't occupy disk space until it is flushed. On a low disk, the space that unflushed events will need
 //!   is therefore treated as already used.
 //!

@@ -3,15 +3,17 @@
 //! The *lease* is the period after each message from the leader during which a follower refuses to vote for another
 //! node.
 //!
-//! ```text
-//! a connection to the peer port ends
-//!   -> connect to the leader:  refused: drop its lease, on this node; stand for election, each voter in turn
-//!                              else:    wait for the lease, as usual
-//! ```
+//! Whenever a connection to this node's peer port ends, the node checks on the leader:
 //!
-//! When a process dies, its kernel closes its connections and refuses new ones within milliseconds. Other failures,
-//! such as a power cut, a network partition or a hanging process, give no such signal. They are detected by the lease
-//! and the election timeout ([`Timings`](crate::config::Timings)).
+//! 1. The node tries to connect to the leader. Unless the connection is refused, the node does nothing more, and the
+//!    lease stays in force.
+//! 2. If the connection is refused, the leader's process has died. The node *drops* the lease: it treats the lease as
+//!    expired, so that it can vote for another node.
+//! 3. The node starts an election. Each voter first waits for a different length of time, to avoid a split vote.
+//!
+//! This works because the kernel closes a dead process's connections and refuses new ones within milliseconds. Other
+//! failures, such as a power cut, a network partition or a hanging process, give no such signal. They are detected only
+//! when the lease and the election timeout expire ([`Timings`](crate::config::Timings)).
 //!
 //! Invariants
 //! * Safety never depends on the lease, because elections and linearizable reads both need a quorum. Dropping a lease

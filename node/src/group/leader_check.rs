@@ -5,7 +5,8 @@
 //!
 //! * The leader lags persistently: it is behind in more than a third of the polls. The leader is *behind* if it still
 //!   hasn't synced or applied an entry that another voter had already applied at an earlier poll.
-//! * A majority of the voters can't forward requests to the leader, although the leader has no backlog.
+//! * A majority of the voters can't forward requests to the leader. These failures are ignored while the leader has a
+//!   backlog of entries, because a backlog also makes forwarded requests time out.
 //!
 //! Invariants
 //! * The leader never steps down because of a delay that affects all voters, such as one caused by overload, large

@@ -15,13 +15,14 @@
 //!   leader proposes the second, even if the caller or the original leader has gone. Until then, a write needs a
 //!   majority of both the old and the new voters.
 //! * A change that fails after its first entry was proposed has an unknown outcome.
-//! * A leader doesn't change the membership until it has committed an entry in its own term. From then on, a change
-//!   that an earlier leader left uncommitted can no longer take effect.
+//! * A leader doesn't change the membership until it has committed an entry in its own term. That commit ensures that
+//!   any change proposed by an earlier leader is either committed or can never take effect.
 //! * Before it changes the voters, the leader waits for responses to a fresh heartbeat. It needs responses from a
 //!   majority of the old voters, a majority of the new voters, and every node that is being promoted. If either
 //!   majority were unavailable, the change would stop all writes and couldn't be undone.
-//! * A member's address changes only if that member responds at the new address, and no other process with its id
-//!   responds at the old address. Two processes with one id could vote twice, and so elect two leaders.
+//! * Before it changes a member's address, the leader checks that the member responds at the new address, and that no
+//!   other process with the same id responds at the old one. Two processes with one id could vote twice, and so elect
+//!   two leaders.
 //! * A node's certificate decides whether it is a read replica. A read replica never becomes a voter.
 //!
 //! Not here: refusing calls from nodes that aren't members (`peers/envelope.rs`), how a node learns that it was removed

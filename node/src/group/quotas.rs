@@ -5,25 +5,27 @@
 //! the request's ids to tell retries from new events. Transaction steps are looked up in the same way
 //! (`quotas/steps.rs`). This module also limits how many users of each OIDC provider may write (`quotas/authors.rs`).
 //!
-//! ```text
-//! request ─► fits as a whole? ─ yes ─────────────────────────────────────────────────► proposed
-//!               └ no ─► look its ids up ─► all admitted? ─ yes ──────────────────────► proposed
-//!                                             └ no ─► catch up with the leader, and look again
-//!                                                        ├ some are refused ─────────► proposed without them
-//!                                                        └ all are refused ──────────► error; nothing is written
-//! ```
+//! A request is checked as follows:
+//!
+//! 1. If the request would stay within the limits even if all its events were new, it is proposed.
+//! 2. Otherwise, the node looks up the request's ids on its own replica. If the new events stay within the limits, the
+//!    request is proposed.
+//! 3. Otherwise, the node catches up with the leader, looks up the ids again, and refuses the new events that exceed a
+//!    limit. The remaining events are proposed. If all events are refused, the call fails and nothing is written.
 //!
 //! The node that receives a request checks it against the usage on its own replica. That usage excludes the requests in
 //! flight, and the entries that were committed within [`STALENESS_MAX`] but aren't applied here yet. A quota can
 //! therefore be exceeded by the amount that those requests and entries create.
 //!
 //! Invariants
-//! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.
+//! * Before it refuses an event, the node confirms that the event isn't a retry: a linearizable read, started after the
+//!   request arrived, must show that the event's id is unused.
 //! * While a replica is more than [`STALENESS_MAX`] out of date, it admits at most `UNCHECKED_COUNT_MAX` events that
 //!   count against a quota. After that, such events wait until the replica has caught up.
-//! * If no quorum has space for a request's new pending transfers, that request is treated as if disk space were low.
-//! * The common case doesn't take a lock: the request contains only single-phase transfers, posts and voids, a quorum
-//!   has disk space, and the caller isn't an OIDC user.
+//! * If a quorum doesn't have enough disk space for a request's new pending transfers, that request is treated as if
+//!   disk space were low (`disk_space.rs`).
+//! * In the common case, the check doesn't take a lock. That is the case if a quorum has disk space, the caller isn't
+//!   an OIDC user, and the request contains only single-phase transfers, posts and voids.
 //! * A request's ids are looked up at most twice. The lookups count as part of the request for overload control, and
 //!   are subject to its deadline.
 //!

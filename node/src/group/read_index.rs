@@ -4,10 +4,6 @@
 //! waits for a round, waits until this replica has applied the round's index, and then reads the local state. One round
 //! serves all reads that are waiting when it starts. A read that arrives later waits for the next round.
 //!
-//! ```text
-//! reads ─► waiting ─► round: leader confirms with a quorum ─► commit index ─► applied here? ─► answer
-//! ```
-//!
 //! If the leader and one follower form a quorum, as they do with three voters, the leader doesn't have to send a
 //! heartbeat to every follower:
 //! * When a follower asks for the commit index, it includes its current vote. A vote for this leader proves that the

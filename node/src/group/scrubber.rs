@@ -1,13 +1,13 @@
 //! Verifies (*scrubs*) all stored data in the background, at a limited rate. Nothing else reads old data regularly, so
 //! damage could otherwise go unnoticed.
 //!
-//! ```text
-//! damage in              remedy
-//! the state              a repair (`repair.rs`)
-//! only the snapshot      a new snapshot
-//! an applied log entry   a new segment and a new snapshot, and a purge of all earlier segments
-//! a lost log segment     the same, without waiting for the next scrubbing pass
-//! ```
+//! The remedy depends on where the damage is:
+//!
+//! * If the state is damaged, the node repairs it (`repair.rs`).
+//! * If only the snapshot is damaged, the node takes a new snapshot.
+//! * If an applied log entry is damaged, the node starts a new log segment, takes a new snapshot, and purges all
+//!   earlier segments.
+//! * If a log segment is lost, the node takes those same three steps, without waiting for the next scrubbing pass.
 //!
 //! When a peer rejects this node's snapshot, a scrubbing pass runs immediately and at full speed, because the peer is
 //! waiting. Each peer can trigger only a few such passes (`peers/refusals.rs`).

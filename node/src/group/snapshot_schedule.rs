@@ -18,11 +18,14 @@
 //! Invariants
 //! * The log that is kept for a peer or a backup is limited to `LOG_GROWTH_FACTOR_MAX` times the *snapshot interval*,
 //!   which is the configured number of log bytes between two snapshots.
-//! * If less space than that remains before the disk is low (`disk_space.rs`), the limit drops to the remaining space,
-//!   but never below one snapshot interval. The extra entries are therefore purged before the disk runs low.
-//! * A segment takes up its full size on disk even if a snapshot ends it early. However frequent snapshots are, the log
-//!   has at most `SURPLUS_SEGMENTS_MAX` more segments than its entries need.
-//! * The limits apply to each voter and backup separately, so an absent voter doesn't cause a gap in a backup.
+//! * If the disk has less room than that before it becomes low (`disk_space.rs`), the limit drops to the remaining
+//!   room, but never below one snapshot interval. The entries kept for peers and backups are therefore purged before
+//!   the disk runs low.
+//! * Frequent snapshots can't fill the disk with nearly empty segments, although each snapshot starts a new segment and
+//!   every segment takes up its full size. The log has at most `SURPLUS_SEGMENTS_MAX` more segments than its entries
+//!   need.
+//! * The limits apply to each voter and backup separately. If an absent voter falls too far behind, the node stops
+//!   keeping entries for that voter, but still keeps the entries that a backup needs.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).
 

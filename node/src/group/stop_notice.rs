@@ -15,8 +15,8 @@
 //! * A notice of removal stops this node only if it comes from the same cluster, and cites a committed membership that
 //!   is newer than every membership in this node's log. A removal is final, because node ids are never reused.
 //! * A notice that the cluster was superseded stops this node only if it comes from a voter or learner in this node's
-//!   membership. With TLS, the sender's certificate proves its identity. Raft terms aren't compared, because the old
-//!   cluster may have continued to hold elections.
+//!   membership. With TLS, the sender's certificate proves its identity. The notice is accepted even if this node has a
+//!   higher Raft term than the sender, because the old cluster may have continued to hold elections.
 //!
 //! Not here: where the notices come from (`peers/envelope.rs`).
 

@@ -1,8 +1,8 @@
 //! The write path: appends clients' requests to the Raft log, either directly or by forwarding them to the leader.
 //!
 //! ```text
-//! requests ─► batcher ─► one entry ─┬─► proposer ─► Raft ─► StateMachine::apply_requests   (this node leads)
-//!                                   └─► forwarder ─► the leader's batcher ─► …             (another one does)
+//! requests ─► batcher ─► one batch ─┬─ this node leads ────► proposer ─► Raft ─► StateMachine::apply_requests
+//!                                   └─ another node leads ─► forwarder ─► the leader's batcher
 //! ```
 
 pub mod batcher;

@@ -6,7 +6,8 @@
 //!
 //! Invariants
 //! * Each request is authorized and admitted like a unary call.
-//! * A request is accepted only when there is room for its reply, so a running read never waits for the client.
+//! * The node starts a request only when the stream's reply queue has room for the reply, so a running read never waits
+//!   for the client.
 //! * The stream ends at the first error, or when the node stops. A read is cancelled when its client disconnects.
 
 use futures_util::stream::{self, BoxStream};

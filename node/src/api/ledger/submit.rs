@@ -7,9 +7,10 @@
 //! * The number of transaction steps in flight has a separate limit, because their replies can be large. A step counts
 //!   against that limit until its reply has been sent.
 //! * A refused request leaves the stream open.
-//! * The stream ends with an error if a message can't be decoded, if the node stops, or if the client sends nothing.
-//!   Before it ends the stream, the node replies to every request that it has read. Any request that is still
-//!   unanswered therefore had no effect.
+//! * The stream ends with an error if a message can't be decoded, or if the node stops. It also ends with an error if
+//!   the node waits longer than `limits.client_stall_ms_max` for the client to begin or finish its next message.
+//! * Before it sends that error, the node replies to every request that it has read. When the client receives the
+//!   error, it therefore knows that its unanswered requests had no effect.
 //!
 //! Not here: batching (`group/write/batcher.rs`), and the encoding of errors in a stream (`proto::reason::failure`).
 

@@ -15,8 +15,8 @@
 //! Invariants
 //! * An event whose id is used is never refused.
 //! * A chain is refused as a whole, and a refused chain doesn't use up any room.
-//! * A chain that contains a used id is an exception, because it can't create anything. Only the events before the
-//!   first used id are checked, and only those events can be refused.
+//! * The exception is a chain that contains a used id. The ledger's rules end such a chain at that id, so the chain
+//!   can't create anything. Only the events before the first used id are checked, and only those events can be refused.
 //! * A post, void or refund is refused if the transfer that it names was refused earlier in this request. It would
 //!   otherwise fail and burn its id.
 //! * While disk space is low, a post or void is also refused if its pending transfer doesn't exist, and a post is

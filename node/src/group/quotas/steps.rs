@@ -7,19 +7,20 @@
 //! * A step is never refused here if its result is already stored. That is the case if the step has been booked, or if
 //!   the ledger's rules have refused the same attempt or a later one.
 //! * A hold with a timeout counts against the pending-transfer quota once for each of its source accounts.
-//! * While disk space is low, a new step is admitted only if it voids a hold, or captures a hold without additional
-//!   sources. Only the step's first attempt is admitted, because each further attempt could store another refusal. A
-//!   capture's splits (additional transfers, such as fees) must also fit into the disk space that was reserved for the
-//!   request.
-//! * Once a step is refused, any new steps of the same transaction that follow it in the request are refused too. They
-//!   could otherwise fail and use up their attempt numbers. If the step was refused by the limit on OIDC users
-//!   (`authors.rs`), this rule applies only if that step is a payment or a hold.
+//! * While disk space is low, a new step is admitted only if it ends a hold: it must be a void, or a capture without
+//!   additional sources. Only the step's first attempt is admitted, because each further attempt could store another
+//!   refusal. If a capture has splits (additional transfers, such as fees), they must also fit into the disk space that
+//!   was reserved for the request.
+//! * Once a step is refused, all later new steps of the same transaction in the request are refused too. They could
+//!   otherwise fail and use up their attempt numbers. There is one exception: if the limit on OIDC users (`authors.rs`)
+//!   refuses a step other than a payment or a hold, the later steps aren't affected.
 //! * A group of linked steps is admitted or refused as a whole, because removing a single step could link the step
 //!   before it to an unrelated one. A refused group doesn't count against a quota. While disk space is low, all new
 //!   groups are refused.
-//! * Captures and voids are exempt from the limit on OIDC users, unless the limit refuses another step in the same
-//!   group, or has refused the transaction's payment or hold earlier in the request. The exemption doesn't require the
-//!   hold to be open: if it isn't, the step doesn't book anything, so the caller's name isn't stored.
+//! * Captures and voids are exempt from the limit on OIDC users. They can still be refused along with another step,
+//!   under the two preceding rules.
+//! * That exemption applies even if the hold isn't open. The step then doesn't book anything, so the caller's name
+//!   isn't stored and doesn't count against the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,9 @@
 //! Batches the requests of many callers into few log entries, whose size and delay are bounded.
 //!
 //! ```text
-//! callers ─► admission ─► queues by priority ─► one entry ─┬─► proposer   (this node leads)
-//!                                 ▲                        └─► forwarder  (another one does)
-//!                                 └────── provably not proposed ──────┘
+//! callers ─► admission ─► priority queues ─► one entry ─┬─► proposer   (if this node is the leader)
+//!                               ▲                       └─► forwarder  (if another node is the leader)
+//!                               └─ requeued if the entry definitely wasn't proposed ─┘
 //! ```
 //!
 //! A *submission* holds the requests of one caller, which is a client or a forwarding node. An *event* is one account
@@ -36,9 +36,9 @@
 //!
 //! Invariants
 //! * A submission is either cancelled by its caller or claimed by the batcher for an entry, but never both (`Ticket`).
-//!   So a submission that fails with `NOT_PROPOSED` never reaches the log.
-//! * Cancelling a call doesn't free capacity early. Even if all of an entry's callers cancel, the entry counts as in
-//!   flight, and its requests count against the admission limits, until the entry has had time to be applied.
+//!   This guarantees that a submission that fails with `NOT_PROPOSED` never reaches the log.
+//! * Cancelling a call doesn't free capacity early. Even if all of an entry's callers cancel, the entry stays in flight
+//!   until it has had time to be applied. Until then, its requests count against the admission limits.
 //! * Requests are never split or merged, and all requests of a submission go into the same entry.
 //! * A forwarded submission is proposed on this node or returned to its sender. It is never forwarded again.
 //!

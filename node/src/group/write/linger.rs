@@ -1,11 +1,9 @@
 //! Briefly delays the next log entry to improve batching, because clients that have just received a response often send
 //! their next request immediately.
 //!
-//! ```text
-//! entry of 16 answered -> 16 callers return one by one
-//!   -> without the delay:  the first alone, then the others:  two entries
-//!   -> with the delay:     all of them together:              one entry
-//! ```
+//! For example, when an entry with 16 requests completes, the 16 callers send their next requests at slightly different
+//! times. Without a delay, the first request would get an entry to itself, and the other 15 would need a second entry.
+//! With the delay, all 16 share one entry.
 //!
 //! When the last entry in flight completes, the batcher notes how many requests have just completed, and delays the
 //! next entry until the same number of new requests have arrived. The batcher limits that wait to a few milliseconds.

@@ -10,8 +10,8 @@
 //! * `NotProposed` is returned only if the entry never reached any log. openraft's `ForwardToLeader` proves that,
 //!   because it is returned before the append (raft_core.rs, `write_entries`, 0.10.2). Any other openraft error is
 //!   reported as an unknown outcome, including `LogEntryDiscarded` for an entry that was appended and then lost.
-//! * A node refuses to propose if its clock is known to be wrong, and no majority has confirmed that clock since the
-//!   process started (`clock_skew.rs`). Otherwise the clock never blocks a proposal.
+//! * A node refuses to propose if its clock is known to be wrong and has never been confirmed by a majority since the
+//!   process started (`clock_skew.rs`). In all other cases, the node proposes regardless of its clock.
 //!
 //! Not here: checking that this node is the leader. Raft refuses the proposal if it isn't.
 
