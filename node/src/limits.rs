@@ -5,26 +5,26 @@
 //!
 //! [`admission::Admission`] takes a call through these stages, in this order:
 //!
-//! ```text
-//! a write: admit_write
-//!   1 concurrency.rs       Can the node serve one more call within its latency target?
-//!   2 write_capacity.rs    Does the write queue have room for this priority?
-//!   3 write_capacity.rs    Are the request's disk lookups within the tenant's limit?
-//!   4 group/quotas.rs      Which of the accounts and transfers fit within the quotas and the free disk space?
+//! For a write (`admit_write`):
+//! 1. The node must be able to serve one more call within its latency target (`concurrency.rs`).
+//! 2. The write queue must have room for a write of this priority (`write_capacity.rs`).
+//! 3. If the caller is a tenant, it must be within its rate limit on disk lookups (`write_capacity.rs`).
+//! 4. Accounts and transfers that would exceed a quota or the free disk space are refused individually
+//!    (`group/quotas.rs`).
 //!
-//! a read: run_read
-//!   1 concurrency.rs       Can the node serve one more call within its latency target?
-//!   2 group/read_index.rs  Is a read slot free? Then wait until the replica is fresh enough.
-//!   3 tenant_reads.rs      Is the tenant within its share of the read slots?
-//!   4 tenant_reads.rs      If the query may read the disk, wait in the tenant's queue.
-//! ```
+//! For a read (`run_read`):
+//! 1. The node must be able to serve one more call within its latency target (`concurrency.rs`).
+//! 2. The read takes a free read slot, and then waits until the replica is fresh enough (`group/read_index.rs`).
+//! 3. If the caller is a tenant, it must be within its share of the read slots (`tenant_reads.rs`).
+//! 4. If the query may have to read the disk, it waits for its turn in the tenant's queue (`tenant_reads.rs`).
 //!
 //! Long polls and requests to verify the replica's state stay open for a long time, so `per_identity.rs` and
 //! `verifications.rs` limit how many can be open at once.
 //!
 //! Invariants
 //! * A refused call has no effect.
-//! * Only `admission.rs` imports `process.rs` and `group.rs`. The other files are counters that those two modules use.
+//! * In this directory, only `admission.rs` depends on `process.rs` and `group.rs`. The dependency runs the other way
+//!   for the remaining files, which define counters that `process.rs` and `group.rs` use.
 //!
 //! Not here: limits on connections (`lib/transport`), and each identity's rate limit (`authorization.rs`).
 //! docs/internals/overload.md has a diagram of all limits, from the client to the leader.

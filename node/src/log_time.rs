@@ -10,9 +10,9 @@
 //! stopping the clock would keep them from expiring at all.
 //!
 //! Invariants
-//! * Log time is never earlier than an applied entry's timestamp, and advances from there at no less than 90% of the
-//!   monotonic clock's rate.
-//! * This module reads no clock. All times are arguments.
+//! * Log time is never earlier than the timestamp of an entry that this node has applied. Even if that timestamp is
+//!   ahead of the wall clock, log time keeps advancing from it, at no less than 90% of the monotonic clock's rate.
+//! * This module never reads a clock. The caller passes in all times as arguments.
 //!
 //! Not here: keeping the timestamps of entries in order, which is enforced when they are applied (`proto::batch`).
 

@@ -13,8 +13,9 @@
 //! path answers 503 with "it is loading its state".
 //!
 //! Invariants
-//! * Liveness never waits for the state to load, because a restart would only start the load again.
-//! * Liveness never depends on other nodes, because restarting nodes after a loss of quorum makes the outage worse.
+//! * `/livez` succeeds while the state is loading. A failed probe would cause a restart, which would only start the
+//!   load again.
+//! * `/livez` never depends on other nodes, because restarting nodes after a loss of quorum makes the outage worse.
 //! * Callers aren't authenticated, so connections are limited in number and duration. At the limit, the node closes an
 //!   old connection to make room for a new one (`config.rs`).
 

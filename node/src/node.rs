@@ -1,9 +1,16 @@
 //! The lifecycle of a node: opens its store and its ports, serves, drains and stops.
 //!
-//! ```text
-//! start ─► open monitoring and peer ports ─► load the state ─► poll the members ─► open client ports ─► run Raft
-//! stop ─► report not ready ─► transfer the leadership ─► close client port, finish calls ─► stop tasks, Raft, store
-//! ```
+//! To start, a node:
+//! 1. Opens its monitoring and peer ports.
+//! 2. Loads its state.
+//! 3. Asks the other members whether a disaster recovery has replaced its cluster.
+//! 4. Opens its client ports, and takes part in Raft.
+//!
+//! To stop, a node:
+//! 1. Reports that it isn't ready, so that load balancers stop sending it calls.
+//! 2. Transfers leadership, if it is the leader.
+//! 3. Closes its client ports, and finishes the calls in progress.
+//! 4. Stops its background tasks, Raft and the store.
 //!
 //! A stopping leader keeps serving clients while it transfers leadership, and forwards their requests to the new
 //! leader.
@@ -13,15 +20,16 @@
 //!
 //! Invariants
 //! * The client ports are closed while the accounts are being loaded, so clients fail over to another node immediately.
-//! * The peer port accepts connections from the start. `jangbu recover` and `jangbu skip-entry` use it to detect a
-//!   running member, and must not mistake a loading node for a stopped node.
+//! * The peer port accepts connections even while the state is loading. `jangbu recover` and `jangbu skip-entry`
+//!   connect to that port to check whether a member is running, and must not mistake a loading node for a stopped one.
 //! * Before a node votes, acknowledges or serves anything, it asks the other members whether a disaster recovery has
 //!   replaced its cluster.
 //! * The node starts an election only when all its ports are open.
 //! * When Raft or the store fails, [`Node::serve`] immediately closes all ports and returns the cause. A node that
 //!   accepts connections but can't commit is worse than a node that is down.
-//! * If lost or damaged data forces the node to exit or to reopen its store, it waits as long as any log files are
-//!   missing from the directory. Its open file descriptors may be the only remaining way to reach those files.
+//! * A node that must exit or reopen its store because of lost or damaged data first checks that its log files are
+//!   still in the data directory. If any are missing, it waits until they have been restored. The node's open file
+//!   descriptors may be the only remaining way to read the missing files, so closing them could lose the data for good.
 //!
 //! Not here: signals and files (`main.rs`).
 

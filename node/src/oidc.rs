@@ -1,15 +1,16 @@
 //! Authenticates callers with JSON Web Tokens (JWTs) issued by OpenID Connect providers.
 //!
-//! ```text
-//! token ─► cache ─ miss ─► the connection's limit ─► signature and claims ─► rules ─► Grant
-//! ```
+//! A token is first looked up in a cache of verified tokens. If it isn't there, the node:
+//! 1. Refuses the token if its connection has recently sent too many invalid tokens.
+//! 2. Verifies the token's signature and claims.
+//! 3. Applies the provider's configured rules to obtain the caller's *grant*: a name, roles and ledgers.
 //!
 //! Invariants
 //! * The node never contacts a provider. It reads each provider's keys from a file.
 //! * A token stops working when it expires or its key is removed from the file, even if the token is cached or was used
 //!   to open a stream.
-//! * Invalid tokens are rate-limited per connection, so forged tokens can't lock out callers on other connections. They
-//!   are never cached.
+//! * Invalid tokens are rate-limited per connection, so forged tokens can't lock out callers on other connections.
+//! * Invalid tokens are never cached.
 //! * The cache holds only hashes of tokens, and tokens never appear in error messages or logs.
 //!
 //! Not here: parsing tokens and checking signatures (`lib/jwt`), the rationale

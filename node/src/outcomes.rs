@@ -1,18 +1,16 @@
 //! Records what clients experience at this node: whether their writes succeed, and whether they can authenticate.
 //!
-//! A node can report itself as ready while every payment fails, for reasons that its own health checks can't detect. So
-//! `jangbu cluster health` and the alerts also evaluate the outcomes of calls, summed over all nodes.
+//! A node can report itself as ready while every payment fails, for reasons that its own health checks can't detect.
+//! `jangbu cluster health` and the alerts therefore also evaluate the outcomes of calls, summed over all nodes.
 //!
-//! ```text
-//! handshake ─ rejected ─┐
-//! credential ─ rejected ┴─► lockouts       writers whose calls are all rejected
-//! accepted call ──────────► certificates   client certificates that expire soon
-//! finished write ─────────► writes         the fraction of recent writes that failed
-//! ```
+//! * `lockouts` records rejected TLS handshakes and credentials, to detect a client that normally writes but now has
+//!   all its calls rejected (a *lockout*).
+//! * `certificates` records the client certificates of accepted calls, to find those that expire soon.
+//! * `writes` records how each write ended, to compute the fraction of recent writes that failed.
 //!
 //! Invariants
 //! * Each write request from an authenticated caller is counted once, even if it is cancelled or can't be decoded.
-//! * If a call fails because an operator has suspended it or revoked its token, the call doesn't count as a failed
+//! * A call that is refused because of an operator's action (a suspension or a revoked token) doesn't count as a failed
 //!   write or towards a lockout.
 //! * Nothing here affects readiness, or the handling of a call.
 //!

@@ -13,16 +13,17 @@
 //! member_addresses             resolves the members' host names in advance
 //! ```
 //!
-//! There are three connections per peer, so that a vote or a heartbeat never waits behind bulk data. `append` carries
-//! entries and forwarded requests, which flow in opposite directions. `control` carries small messages, and `snapshot`
-//! carries snapshots and bandwidth probes (`group/probe.rs`).
+//! There are three connections per peer, so that a vote or a heartbeat never waits behind bulk data:
+//! * `append` carries log entries from the leader to a follower, or forwarded requests from a follower to the leader.
+//! * `control` carries small messages, such as votes and heartbeats.
+//! * `snapshot` carries snapshots and bandwidth probes (`group/probe.rs`).
 //!
 //! Invariants
 //! * With TLS, the node at the other end has proved that it is the intended node.
 //! * A connection always uses the peer's address from the newest membership, even if a task obtained the connection
 //!   before the address changed.
-//! * The exception is an address that an operator has supplied for a member. It takes precedence until that member's
-//!   address in the membership changes.
+//! * An operator can override a member's address. The node then uses the operator's address instead, until a membership
+//!   change gives that member a new address.
 //!
 //! Not here: the services that peers call (`api/peer.rs`), HTTP/2, keepalives and reconnecting (`transport`).
 

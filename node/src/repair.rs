@@ -1,18 +1,19 @@
-//! Repairs a corrupt state from this node's own snapshot, or else from the snapshot of a voter.
+//! Repairs this node's state when it is corrupt, using the node's own snapshot if possible and a voter's otherwise.
 //!
 //! The repair only prepares a replacement state, which the store installs the next time that it is loaded. The repair
 //! doesn't need Raft to be running, so it works in both of these situations:
 //!
-//! * The state is still usable. The node keeps voting and applying entries. It reopens its store when the replacement
-//!   is ready and the other voters can form a quorum without it (`repair/departure.rs`).
+//! * The state is still usable. The node keeps voting and applying entries. It reopens its store once the replacement
+//!   is ready, provided that the other voters can form a quorum while it is away (`repair/departure.rs`).
 //! * The state can't be loaded, or an entry can't be applied because it reads a damaged value. The node repairs the
 //!   state before it starts Raft.
 //!
 //! Invariants
 //! * A voter's snapshot is used only if a majority confirms that voter's state digest (`repair/confirmation.rs`).
-//! * If no snapshot qualifies, nothing changes, and the repair is retried.
+//! * If there is no usable snapshot, the state is left unchanged, and the node tries again later.
 //! * A read error can be transient. If the state was marked as damaged after such an error but proves to be intact, the
-//!   node keeps it. That doesn't count towards the limit on recent repairs.
+//!   node keeps the state. Such a false alarm doesn't count towards the limit on repairs (a node that needs too many
+//!   repairs in a short time assumes that its disk is failing).
 //!
 //! Not here: finding damage (`group/scrubber.rs`), reopening the node (`node.rs`), the files and the log
 //! (`raft-store/src/snapshot/repair.rs`).

@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * A caller can change only the ledgers to which it has access. Records in other ledgers appear not to exist.
-//! * Each account or transfer in a write must be allowed by one of the caller's roles, on every protocol.
+//! * The caller must have a role that permits each account or transfer in its write, whichever protocol it uses.
 //! * A write is queued only if the caller's credential is still valid after the request has been fully received and
 //!   admitted.
 //! * Once a write is executed, the only error that it can return is "outcome unknown".

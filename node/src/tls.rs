@@ -7,7 +7,8 @@
 //!
 //! Invariants
 //! * A node doesn't start if its peer certificate was issued for another cluster or node id.
-//! * The peer certificate at startup determines whether the node is a read replica. A reload can't change that.
+//! * The peer certificate that a node starts with determines whether it is a read replica. Reloading the certificate
+//!   can't change the node's role.
 //! * A node with an expired certificate does start, and reports the problem. That is harmless, because no peer or
 //!   client accepts the certificate. The node recovers as soon as the files are replaced or the machine's clock is
 //!   corrected.

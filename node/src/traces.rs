@@ -1,15 +1,16 @@
 //! Traces calls with OpenTelemetry and exports their spans to a collector.
 //!
-//! ```text
-//! caller's traceparent ─► create_transfers ─┬─► gather            waits in the batcher
-//!                                           ├─► commit ─► apply   on the leader: log and quorum, then state machine
-//!                                           └or forward ─┬─► gather            at the leader, in the same trace
-//!                                                        └─► commit ─► apply
-//! ```
+//! A call's span, such as `create_transfers`, continues the trace in the caller's `traceparent` header. A write has
+//! these child spans:
+//! * `gather` covers the time that the request waits in the batcher.
+//! * `commit`, on the leader, covers appending the entry to the log and replicating it to a quorum.
+//! * `apply`, on the leader, covers applying the entry to the state machine.
+//! * `forward`, on a follower, covers sending the request to the leader. The leader then adds its own `gather`,
+//!   `commit` and `apply` spans to the same trace.
 //!
 //! Invariants
-//! * With tracing off, the overhead per call is one check of an `Option`. With tracing on, spans cover a whole call as
-//!   it passes through the write path, never an individual transfer.
+//! * With tracing off, the overhead per call is one check of an `Option`. With tracing on, spans are created for each
+//!   call, never for each transfer in a call.
 //! * Tasks never wait for the collector. Finished spans enter a bounded queue, which a separate thread drains. Spans
 //!   are dropped when the queue is full.
 //! * A span contains methods, sizes, log indexes and status codes, but never an account, an amount, a transfer id or

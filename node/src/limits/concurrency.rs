@@ -4,15 +4,14 @@
 //! than the target, and increases while they are faster. It adapts to the machine, the mix of calls and other processes
 //! on the machine, and needs no configuration.
 //!
-//! A call can be refused at two points. The first is much cheaper:
-//!
-//! ```text
-//! call ─► raw frames: reserve ─► HTTP/2, gRPC ─► the service: start ─► response
-//!            └► a refusal is cheap                  └► a refusal costs a third as much as serving the call
-//! ```
+//! A call is checked against the limit twice, and either check can refuse it:
+//! 1. The first check (`reserve`) runs on the raw HTTP/2 frames, before the call is decoded. Refusing a call here is
+//!    cheap.
+//! 2. The second check (`start`) runs when the decoded call reaches the service. Refusing a call here costs a third as
+//!    much as serving it.
 //!
 //! Hundreds of calls are read from the network together, long before the first of them starts. The first check
-//! therefore *reserves* capacity for each call. Otherwise they would all pass that check, only to be refused at the
+//! therefore *reserves* capacity for each call. Otherwise they would all pass that check, only to be refused by the
 //! more expensive one.
 //!
 //! Under overload, the node also pauses reading from a connection after refusing one of its calls

@@ -5,8 +5,8 @@
 //! Imports may use half of the capacity, and new payments may use 90%. The rest is reserved for posts and voids of
 //! pending transfers, which have the highest priority because they release held money.
 //!
-//! Calls that are waiting for the concurrency limit also count towards the queue's size. A call may wait only if the
-//! queue is less than half as full as its priority allows, so that waiting calls can't crowd out the others.
+//! Calls that are waiting for the concurrency limit also count towards the queue's size. A call may wait only while the
+//! queue is below half of the limit for the call's priority. This keeps waiting calls from crowding out the others.
 //!
 //! Each tenant (a caller restricted to specific ledgers) also has a rate limit on the disk lookups that its writes
 //! cause. If all the ids in a maximum-size request are already on disk, looking them up keeps every replica busy for a

@@ -3,7 +3,7 @@
 //!
 //! A lockout ends when this node accepts a call from the client, or when the client writes through any node. The name
 //! in a rejected certificate or JWT is unverified, so anyone can trigger a false lockout report by using a client's
-//! name. That doesn't work while the real client is writing, because each write ends the lockout.
+//! name. A false report can't last while the real client is writing, because each write ends the lockout.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -9,16 +9,17 @@
 //! therefore depends on the caller's membership status, as this node knows it:
 //!
 //! ```text
-//! the caller is                                           Raft RPCs, Digests, Identify       other RPCs
-//! in the newest membership                                served                             served
-//! this node's leader, but not in that membership          served                             refused
-//! removed by an entry that isn't committed yet            served                             refused
-//! removed                                                 refused                            refused
-//! unknown, and this node may have missed a membership     served (`newcomers.rs`)            refused
-//! unknown otherwise                                       refused                            refused
+//! the caller's status                                                     Raft RPCs                  other RPCs
+//! a member, according to the newest membership                            served                     served
+//! this node's leader, but not in the newest membership                    served                     refused
+//! removed, but the removal isn't committed yet                            served                     refused
+//! removed, and the removal is committed                                   refused                    refused
+//! unknown, and this node may have missed a membership change              served (`newcomers.rs`)    refused
+//! unknown, in all other cases                                             refused                    refused
 //! ```
 //!
-//! In this table, the Raft RPCs include `Condition`, with which the leader polls each voter's progress and health.
+//! In this table, the Raft RPCs also include `Digests`, `Identify` and `Condition` (with which the leader polls each
+//! voter's progress and health).
 //!
 //! A read replica may call only a few RPCs (`api/authentication.rs`), and only while it is in this node's newest
 //! membership.
@@ -26,9 +27,11 @@
 //! Invariants
 //! * On a stream, the caller is checked again for every message.
 //! * With TLS, the caller has proved that it is the node named in the envelope (`api/authentication.rs`).
-//! * If a disaster recovery created this cluster, the error sent to a non-member lists the ids of the clusters that
-//!   this one superseded. A node from one of those clusters then knows that it must stop.
-//! * A new node joins a cluster only when it receives a call from that cluster that names its current incarnation.
+//! * A disaster recovery creates a new cluster that supersedes the old one. When a node of the new cluster refuses a
+//!   non-member, the error lists the ids of the superseded clusters. A caller that finds its own cluster in that list
+//!   knows that it must stop.
+//! * A new node joins a cluster only when that cluster calls it with an envelope that contains the new node's current
+//!   incarnation.
 //! * A node whose directory was wiped can't rejoin under its old id, and exits with an error that says so. It has
 //!   forgotten how it voted, so it could otherwise vote twice and help to elect two leaders in one term.
 //!

@@ -4,11 +4,13 @@
 //! is several times cheaper for both nodes than a gRPC call per heartbeat.
 //!
 //! The leader doesn't send the next heartbeat until the peer has responded or a timeout has expired. That timeout is
-//! longer than the leader's lease (the time after a heartbeat during which a follower refuses to vote). If the leader
-//! can send but not receive, the lease therefore expires, and the followers can elect another leader.
+//! longer than the leader's lease (the time after a heartbeat during which a follower refuses to vote). This matters if
+//! the leader can send but not receive: its heartbeats then become too rare to renew the lease, so the followers can
+//! elect another leader.
 //!
 //! Invariants
-//! * A response always belongs to the latest heartbeat, never to an earlier one. Linearizable reads rely on that.
+//! * A late response to an earlier heartbeat is never mistaken for the response to the latest one. Linearizable reads
+//!   rely on this guarantee.
 
 use jangbu_proto::cluster::v1::{AppendReply, AppendRequest};
 use jangbu_raft_store::TypeConfig;

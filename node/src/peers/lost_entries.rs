@@ -3,18 +3,22 @@
 //! This happens when a node's disk is restored from a snapshot of its volume or virtual machine. Raft assumes that an
 //! acknowledgement is permanent. Such a follower's vote could elect a leader that is missing an acknowledged transfer.
 //!
-//! ```text
-//! follower   acknowledges entry 9       (disk is rolled back)   "I don't have entry 9"        stops permanently
-//! leader                        records 9                       detects the conflict ──► reports it on each stream
-//! ```
+//! For example:
+//! 1. The follower acknowledges entry 9, and the leader records the acknowledgement.
+//! 2. The follower's disk is rolled back to a time before entry 9.
+//! 3. The follower answers a later request with a *conflict*: a response that says that it doesn't have entry 9.
+//! 4. The leader sees that the conflict contradicts the acknowledgement, and reports the loss to the follower on every
+//!    replication stream from then on.
+//! 5. The follower stops permanently.
 //!
-//! The leader does the check, because only the leader knows whether an acknowledgement preceded a request. It then
-//! reports the loss to the follower, which stops. A follower that has lost entries can never be trusted again, so the
-//! report is still correct if it arrives late or twice.
+//! The leader does the check, because only the leader knows whether an acknowledgement preceded a request. A follower
+//! that has lost entries can never be trusted again, so the leader's report is still correct if it arrives late or
+//! twice.
 //!
 //! Invariants
-//! * A conflict (a response that says that the follower is missing an entry) proves a loss only if this leader had
-//!   received the acknowledgement before it opened the stream on which the conflict was reported.
+//! * A conflict proves a loss only if it arrives on a stream that this leader opened after it had received the
+//!   acknowledgement. On an older stream, the conflict could be a delayed response from before the follower had the
+//!   entry.
 //! * Acknowledgements to an earlier leader prove nothing, because a later leader may have replaced those entries.
 //! * A follower that installs a snapshot may first drop the entries that the snapshot covers, so their absence proves
 //!   nothing either.

@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! * Every call has a deadline, and a stream that makes no progress is dropped together with its connection.
-//! * A response to a vote request or a heartbeat is accepted even after openraft's own timeout, which is too short for
-//!   a peer with a slow disk.
+//! * The node accepts a response to a vote request or a heartbeat even after openraft's own timeout has expired,
+//!   because that timeout is too short for a peer with a slow disk.
 //! * If a peer rejects this node's identity (`envelope.rs`), the peer is reported as `Unreachable`, so that openraft
 //!   waits before it retries.
 //!

@@ -4,8 +4,8 @@
 //! request can make the leader panic. An attacker with a read replica's private key must not be able to do either.
 //!
 //! Invariants
-//! * A read replica can only accept a request, or report that it is missing the request's preceding entry. It can't
-//!   retract an acknowledgement.
+//! * Only two responses from a read replica reach openraft: that it accepted a request, or that it is missing the entry
+//!   that precedes the request's entries. A read replica can't retract an earlier acknowledgement.
 //! * Ignoring a read replica's vote is safe, because a read replica is never part of a quorum. A deposed leader learns
 //!   of its successor from the voters.
 //!

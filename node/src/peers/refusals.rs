@@ -1,5 +1,5 @@
-//! Limits how often a peer, by rejecting this node's snapshot, can make this node verify all its data and take a new
-//! snapshot.
+//! Limits the work that a peer can cause by rejecting this node's snapshots. A rejection normally makes this node
+//! verify all its data and take a new snapshot.
 //!
 //! A rejection suggests that the sender's data is corrupt, but the cause may be the peer's own disk or memory. Such a
 //! peer rejects every snapshot, so its rejections are ignored once several verifications have found no damage.

@@ -1,9 +1,9 @@
 //! Sends a snapshot to a replica that is too far behind to catch up from the log.
 //!
-//! ```text
-//! sender    offer (manifest)            chunk chunk chunk … end
-//! receiver                   want (files, offsets)               installed (vote)
-//! ```
+//! 1. The sender offers the snapshot by sending its manifest (the list of its files).
+//! 2. The receiver replies with the files that it needs, and the offset at which to start in each.
+//! 3. The sender streams those files in chunks, followed by an end marker.
+//! 4. The receiver installs the snapshot, and replies with its current Raft vote.
 //!
 //! The receiver requests only the data that it is missing, so an interrupted transfer of the same snapshot resumes.
 //!
@@ -11,12 +11,12 @@
 //! * A node doesn't offer a snapshot if its state is known to be damaged.
 //! * If the receiver rejects a snapshot as damaged or unusable, this node verifies its own files (`group/scrubber.rs`).
 //!   A snapshot that the receiver can't open is offered again only after `OFFER_AGAIN_AFTER`.
-//! * Read replicas have the lowest priority. Only one of them receives a snapshot at a time, and that transfer pauses
-//!   while any other member is receiving one, so it never delays that member.
+//! * Transfers to read replicas have the lowest priority. Only one read replica receives a snapshot at a time. Its
+//!   transfer pauses whenever this node is sending a snapshot to a member that isn't a read replica.
 //! * Read replicas aren't trusted. If one rejects a snapshot, this node doesn't verify its files or take a new
 //!   snapshot.
-//! * A transfer fails if it makes no progress for `snapshot_progress_timeout`. When the receiver must read all files
-//!   before it replies, the timeout grows with their size.
+//! * A transfer fails if it makes no progress for `snapshot_progress_timeout`. The sender allows extra time, in
+//!   proportion to the snapshot's size, for the steps in which the receiver verifies the files.
 //!
 //! Not here: the receiving side (`snapshot_receiver.rs`), the contents of a snapshot (`raft-store`).
 

@@ -5,13 +5,16 @@
 //! replicas that agree at one log index also agreed before it.
 //!
 //! Invariants
-//! * Only digests that a replica reports about its own state count. The digest stored in the snapshot doesn't count,
-//!   because it comes from the voter that is being checked.
-//! * Normally, a majority must agree with the voter at the snapshot's index or later.
-//! * The damaged node may be needed for that majority, even though it can compare digests only at an earlier index. It
-//!   may then copy the snapshot if all other voters that reported digests agree. However, the copy is *unconfirmed*,
-//!   because the voter may have diverged after that earlier index.
-//! * A node with an unconfirmed copy doesn't report its digests until all other voters agree with its state.
+//! * The check uses only the digests that each replica reports about its own state. It ignores the digest stored in the
+//!   snapshot, because that comes from the *source*, the voter whose snapshot is being checked.
+//! * Normally, a majority of the voters must have the same digest as the source, at the snapshot's index or later.
+//! * The damaged node's own digests may end before the snapshot's index, so they show only that the source was correct
+//!   up to an earlier index. If there is no majority without the damaged node (for example, because one of three voters
+//!   is down), that earlier match counts, provided that every other voter that reported digests agrees with the source.
+//!   The node then copies the snapshot, but marks the copy as *unconfirmed*, because the source may have diverged after
+//!   the earlier index.
+//! * A node with an unconfirmed copy doesn't report its digests until all other voters agree with its state. Otherwise
+//!   the copy would count as independent evidence that the source is correct.
 
 use std::collections::{BTreeMap, BTreeSet};
 

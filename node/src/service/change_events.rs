@@ -2,9 +2,10 @@
 //! new events.
 //!
 //! Invariants
-//! * A replica that is merely behind never returns `HISTORY_CHANGED`. That error requires either that the replica has a
-//!   different event at the cursor's position, or that the read is linearizable. Otherwise, a cursor beyond the
-//!   replica's last event gets `STALE`.
+//! * `HISTORY_CHANGED` means that the cursor doesn't belong to this history, so a replica never returns it merely
+//!   because it is lagging. A replica returns it in two cases: it has a different event at the cursor's position, or a
+//!   linearizable read finds that the cursor is beyond the last event. If a stale read finds that the cursor is beyond
+//!   the last event, the replica may just be lagging, so it returns `STALE`.
 //! * Each read within a long poll is admitted and authorized like a separate call, so nothing is delivered after the
 //!   caller's credential is revoked.
 

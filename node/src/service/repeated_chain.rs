@@ -9,9 +9,9 @@
 //! Invariants
 //! * An event gets `exists` only if it was already in the ledger with the same fields. A duplicate of an earlier event
 //!   in the same chain doesn't qualify, because the ledger rolls that event back.
-//! * There is one exception. The lookup runs after the write, and uses timestamps to ignore records created in between.
-//!   An imported record has a historical timestamp, so if one is imported in between, the event can wrongly get
-//!   `exists`.
+//! * The lookup runs after the write, so it can find a record that another request created in the meantime. Such a
+//!   record is ignored, because its timestamp is later than the event's. An imported record is the exception: it has a
+//!   historical timestamp, so it isn't ignored, and the event can wrongly get `exists`.
 //! * Events are compared only with records in ledgers to which the caller has access.
 //! * The extra lookup happens only if the request contains a retried chain.
 

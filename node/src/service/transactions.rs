@@ -1,13 +1,12 @@
 //! Implements the client operations for transactions: books steps (such as a hold or a capture), and reads a
 //! transaction.
 //!
-//! ```text
-//! authorize ─► admit ─► propose ─► only if legs are needed: wait until this replica has applied the entry, read them
-//! ```
+//! A request is authorized, admitted and then proposed to Raft. If the response needs the transfers that a step booked
+//! (its *legs*), the node waits until its own replica has applied the entry, and then reads them.
 //!
-//! The state machine's reply contains the amounts of each new step. It doesn't contain the step's transfers (*legs*),
-//! only their position in the journal. The legs are read afterwards if the client asked for them. They are also read
-//! when a client retries a step that is already booked, because the amounts must then be computed from the legs.
+//! The state machine's reply contains the amounts of each new step and the position of its legs in the journal, but not
+//! the legs themselves. The node therefore reads the legs if the client asked for them. It also reads them when a
+//! client retries a step that is already booked, because the amounts must then be computed from the legs.
 //!
 //! Invariants
 //! * A result is never incomplete. If the required legs can't be read, the outcome is reported as unknown.

@@ -10,8 +10,8 @@
 //! a full window.
 //!
 //! A timer ends each round. If the timer fires late, tasks must be waiting for a thread or a CPU, so the node considers
-//! itself *short* of threads for a while. The next window depends on that, and on `n`, the number of handshakes that
-//! the busier group began in this round:
+//! itself *short* of threads for a while. The table shows how the next window is computed, where `n` is the number of
+//! handshakes that the busier of the two groups began in this round:
 //!
 //! | short of threads? | the next round's window |
 //! |-------------------|-------------------------|
@@ -25,7 +25,7 @@
 //! Elections, slow networks and idle connections don't keep threads busy, so they don't shrink the window.
 //!
 //! Invariants
-//! * Addresses that connect often can't use up the window of addresses that connect rarely.
+//! * Clients that reconnect constantly can't use up the window that is reserved for addresses that connect rarely.
 //!
 //! Not here: the token bucket (`handshake_bucket.rs`), and queueing connections (`lib/transport/src/accept_queue.rs`).
 

@@ -6,12 +6,12 @@
 //!   payments therefore never starve each other.
 //! * Likewise, a ledger can always use its part of a class's share, so a traffic spike on one ledger doesn't starve
 //!   another.
-//! * There is one exception. If a ledger's posts, voids and captures fill the whole limit by themselves, the node
-//!   admits that ledger's batches of new payments only one at a time. Each new hold would lead to another capture, and
-//!   so add to the backlog.
-//! * Some calls wait for capacity, whereas others are refused immediately. Within a ledger, the two kinds are counted
-//!   separately, as if they belonged to two ledgers. Otherwise the waiting calls would take all capacity as soon as it
-//!   became free.
+//! * The exception is a ledger that has a backlog of posts, voids and captures (the calls that settle holds). If those
+//!   calls alone fill the whole concurrency limit, the node admits only one batch of new payments at a time for that
+//!   ledger. New payments create holds that must be settled later, so admitting more would make the backlog grow.
+//! * When there is no capacity, some calls wait (batches, for example), whereas others are refused immediately. Each
+//!   ledger gets a separate part of the share for each of these two kinds. If they used the same part, the waiting
+//!   calls would take all capacity as soon as it became free, and the other calls would always be refused.
 
 use std::collections::BTreeMap;
 

@@ -4,8 +4,8 @@
 //! long overload the oldest calls would complete only after their callers have timed out.
 //!
 //! Invariants
-//! * When a call completes, the next waiting call of the same ledger can take its slot, however many calls of other
-//!   ledgers are waiting.
+//! * When a call completes, the capacity that it frees can go to the next waiting call for the same ledger, even if
+//!   many calls for other ledgers are ahead in the queue.
 //!
 //! Not here: how long a call waits (`concurrency.rs`), the memory of waiting calls (`limits/write_capacity.rs`).
 
