@@ -11,7 +11,7 @@ import unittest
 from pathlib import Path
 
 from harness import run
-from kube import PATIENCE_S, Namespace, Release, is_ready, needs_own_cluster, wait_for
+from kube import PATIENCE_S, UNHEALTHY, Namespace, Release, is_ready, needs_own_cluster, wait_for
 
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 #: Nothing listens at this issuer's address.
@@ -58,7 +58,11 @@ class ServiceAccounts(unittest.TestCase):
         cls.shop = cls.enterClassContext(Namespace("shop"))
         cls.shop.kubectl("create", "serviceaccount", "checkout")
         cls.release = cls.enterClassContext(Release("oidc", values(f"system:serviceaccount:{cls.shop.name}:checkout")))
-        cls.release.install()
+        # `--wait` would time out, because every voter warns that it lacks the offline provider's keys.
+        cls.release.helm("install")
+        with cls.release.explaining_failure():
+            wait_for("ready voters", lambda: sum(map(is_ready, cls.release.pods("voter"))) == 3)
+            wait_for("a ready replica", lambda: any(map(is_ready, cls.release.pods("replica"))))
         cls.ca = cls.release.get("configmap", "jangbu-ca")["data"]
         for account_id in (1, 2):
             cls.release.jangbu("account", "create", f"--id={account_id}", "--ledger=700", "--code=1")
@@ -85,6 +89,11 @@ class ServiceAccounts(unittest.TestCase):
 
         before = newest_payment()
         wait_for("a payment", lambda: newest_payment() != before, patience_s=60)
+
+    def test_a_provider_without_keys_is_reported_and_the_release_is_not_ready(self):
+        report = self.release.jangbu("cluster", "health", code=UNHEALTHY)
+        self.assertIn("the keys_file of an OIDC provider", " ".join(report["problems"]))
+        self.assertFalse(any(map(is_ready, self.release.pods("controller"))))
 
     def test_a_pod_pays_without_a_secret(self):
         self.shop.kubectl("create", "configmap", "jangbu-ca", f"--from-literal=ca.crt={self.ca['ca.crt']}")
