@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::faults::cluster::{self, FAULTS, Kind};
+use crate::faults::cluster::{self, FAULTS, Kind, Recovery};
 
 /// The node that the repeated faults never kill. A follower's fault strikes the follower with the lowest id, and this
 /// node hands over its leadership before a leader is killed.
@@ -42,9 +42,14 @@ impl Fault {
     /// Returns how long the fault may stall a step, given how long it took until the cluster was repaired.
     pub fn stall_max(self, lasted: Duration) -> Duration {
         let Fault::Cluster(fault) = self else { return Duration::ZERO };
-        let recovery = Duration::from_secs_f64(fault.recovery.bound_ms("metro") / 1e3);
-        // This is the only fault that leaves no quorum, and the restart takes longer as the log grows.
-        if matches!(fault.kind, Kind::AllKilled) { lasted + recovery } else { recovery }
+        let bound = |recovery: Recovery| Duration::from_secs_f64(recovery.bound_ms("metro") / 1e3);
+        match fault.kind {
+            // This is the only fault that leaves no quorum, and the restart takes longer as the log grows.
+            Kind::AllKilled => lasted + bound(fault.recovery),
+            // A flush waits for the log's sync. If one becomes due, the leader applies nothing until it is replaced.
+            Kind::LeaderDiskFrozen | Kind::LeaderLogThreadStopped => bound(Recovery::AfterStall),
+            _ => bound(fault.recovery),
+        }
     }
 
     pub fn name(self) -> &'static str {
