@@ -15,7 +15,7 @@ dependencies:
 
   # The libraries, and the independent check of the transparency log.
   - go-nocgo=1.26.3 # the package "go" would also bring a C compiler
-  - nodejs=18.20.5 # the oldest that the npm package supports; all other tests use the machine's Node.js
+  - nodejs=26.10.0 # for the release check, and for machines with an older Node.js
 
   # The publisher and migrations.
   - postgresql=15.18

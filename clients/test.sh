@@ -37,7 +37,7 @@ compile() { # FROM TO
 }
 
 prepare_typescript() {
-    need node:nodejs npm
+    use_node
     typescript/build.sh
 }
 

@@ -58,6 +58,12 @@ use_tools() {
     done
 }
 
+# Uses the machine's Node.js if it is recent enough. Debian's is too old.
+use_node() {
+    node --eval 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null && return
+    use_tools node:nodejs
+}
+
 use_go() {
     use_tools go:go-nocgo
     export GOCACHE=$cache/go GOFLAGS=-buildvcs=false

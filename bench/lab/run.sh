@@ -30,7 +30,7 @@ launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
     *" compare "*) need python3; use_postgres ;;
-    *" overload "*) need python3 node:nodejs npm javac:default-jdk-headless; use_go; launcher=as_root_with_path ;;
+    *" overload "*) need python3 javac:default-jdk-headless; use_node; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime; launcher=as_root ;;
     *" soak "*)
         need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs

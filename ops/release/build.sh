@@ -28,7 +28,8 @@ mkdir -p "$out"
 prepare_build
 need git help2man dpkg-shlibdeps:dpkg-dev python3
 if ! $is_deb_only; then
-    need npm javac:default-jdk-headless
+    use_node
+    need javac:default-jdk-headless
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
     use_tools helm:kubernetes-helm
 fi

@@ -18,12 +18,12 @@ here=$(dirname "$(realpath "$0")")
 . "$here/debian-root.sh"
 [ "$(id -u)" -eq 0 ] || fail "this needs root" "run it with sudo"
 need ip:iproute2 javac:default-jdk-headless
-use_tools helm:kubernetes-helm
+use_tools helm:kubernetes-helm node:nodejs
 use_go
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 
-# Creates $roots/runtimes unless it exists: the base root with Python, Node.js and Java.
+# Creates $roots/runtimes unless it exists: the base root with Python and Java.
 create_runtimes_root() {
     [ ! -d "$roots/runtimes" ] || return 0
     rm -rf --one-file-system "$roots/runtimes.new"
@@ -31,7 +31,7 @@ create_runtimes_root() {
     # shellcheck disable=SC2016 # for the inner shell
     DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --root "$roots/runtimes.new" --mount-proc sh -ec '
         apt-get update -q
-        apt-get install -q -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io python3-venv npm default-jre-headless
+        apt-get install -q -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io python3-venv default-jre-headless
         apt-get clean'
     mv "$roots/runtimes.new" "$roots/runtimes"
 }
@@ -99,6 +99,7 @@ END
 tar -xf "$out"/jangbu-*-linux-*.tar.gz -C "$work"
 javac -cp "$(echo "$out"/jangbu-*.jar)" -d "$work/check" "$work"/jangbu-*/share/doc/jangbu/clients/java/examples/Pay.java
 build_go_example
+cp -a "$tools/nodejs" "$work/check/" # Debian's Node.js is too old
 chmod -R a+rX "$work/check"
 
 check_chart

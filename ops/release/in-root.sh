@@ -95,6 +95,7 @@ check_libraries() {
     venv/bin/python $examples/python/examples/pay.py
     expect_balance 50000
 
+    PATH=$PATH:/check/nodejs/bin
     echo '{"type": "module"}' >package.json
     npm install --offline --no-audit /check/jangbu-[0-9]*.tgz
     cp $examples/typescript/examples/pay.js .

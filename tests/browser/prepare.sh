@@ -6,7 +6,8 @@
 # Sets BINARIES (a directory that has the named binaries), CHROMIUM and WORK. At the end the cluster in $WORK/cluster is
 # stopped, and the directory removed.
 prepare_browser_test() {
-    need node:nodejs npm chromium fc-list:fontconfig
+    use_node
+    need chromium fc-list:fontconfig
     [ -n "$(fc-list :lang=ko)" ] || install_packages fonts-noto-cjk # without it, Hangul is empty boxes
 
     use_binaries "$@"

@@ -105,7 +105,7 @@ export class Connections implements ConnectionPool {
   #isClosed = false;
 
   constructor(currentTls: CurrentTls, { lookup }: Resolver, connectionsMax: number) {
-    // `autoSelectFamily` tries a name's next address if one is silent. It is the default only from Node.js 20 on.
+    // `autoSelectFamily` tries a name's next address if one is silent. An application can turn that default off.
     const agent = { keepAlive: true, noDelay: true, autoSelectFamily: true, maxSockets: connectionsMax, lookup };
     this.#agentOptions = agent;
     this.#currentTls = currentTls;

@@ -48,7 +48,7 @@ async function silence(t, port) {
 }
 
 test("a name's second address is reached when the first is silent", async (t) => {
-  // This is the default of Node.js 18.
+  // The library must not depend on the application's default.
   net.setDefaultAutoSelectFamily(false);
   const { port, client } = await startWithTls(t);
   await silence(t, port);

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Builds the npm package, installs it into a copy of test/app, and loads it with the tools that applications use.
-# Also runs the library's own tests, with the installed Node.js and with the oldest supported one. Needs no cluster.
+# Also runs the library's own tests. Needs no cluster.
 set -euo pipefail
 library=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=tests/prepare.sh
 . "$library/../../tests/prepare.sh"
-need node:nodejs npm openssl
+use_node
+need openssl
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -33,12 +34,7 @@ node bundle.cjs
 node bundle.mjs
 node without-node.cjs browser.js
 
-test_runtime() {
-    say "Node.js $(node --version): import, require, Jest, and the library's tests"
-    node loads.mjs
-    jest
-    npm test --prefix "$library" >report || { cat report; exit 1; }
-}
-test_runtime
-use_tools node:nodejs
-test_runtime
+say "import, require, Jest, and the library's tests"
+node loads.mjs
+jest
+npm test --prefix "$library" >report || { cat report; exit 1; }

@@ -5,14 +5,18 @@ import { once } from "node:events";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 
-import { trace } from "@opentelemetry/api";
+import { context, propagation, trace } from "@opentelemetry/api";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
+import { W3CTraceContextPropagator } from "@opentelemetry/core";
 import { HttpInstrumentation } from "@opentelemetry/instrumentation-http";
-import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { TracerProvider } from "@opentelemetry/sdk-trace";
 import { Client } from "jangbu";
 
 import { payment, startNode } from "./fake-node.js";
 
-new NodeTracerProvider().register();
+trace.setGlobalTracerProvider(new TracerProvider());
+context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
+propagation.setGlobalPropagator(new W3CTraceContextPropagator());
 new HttpInstrumentation({ disableIncomingRequestInstrumentation: true }).enable();
 // The instrumentation patches a module when the module is required.
 createRequire(import.meta.url)("node:http");
