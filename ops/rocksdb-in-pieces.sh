@@ -42,7 +42,8 @@ describe_piece() {
 }
 
 copy_or_compile_piece() {
-    local directory=$OUT_DIR/../../../../rocksdb-pieces hash
+    # OUT_DIR is target/PROFILE/build/PACKAGE/HASH/out.
+    local directory=$OUT_DIR/../../../../../rocksdb-pieces hash
     hash=$(describe_piece | sha256sum)
     local kept=$directory/${hash%% *}.o
     if [ ! -f "$kept" ]; then

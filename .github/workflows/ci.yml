@@ -41,7 +41,7 @@ jobs:
   dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v4
         with:
@@ -63,7 +63,7 @@ jobs:
       matrix:
         suite: ${{ fromJSON(needs.list.outputs.suites) }}
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The end-to-end tests create network namespaces and mount file systems.
       options: --privileged --init
     steps:

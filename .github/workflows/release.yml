@@ -34,7 +34,7 @@ jobs:
       contents: read
     container:
       # Debian 12's C library is the oldest that the programs run with.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # check.sh creates namespaces and mounts.
       options: --privileged --init
     steps:

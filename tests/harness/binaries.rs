@@ -35,8 +35,8 @@ pub fn scratch_dir() -> PathBuf {
 
 fn binary(name: &str) -> PathBuf {
     let own = env::current_exe().expect("a running binary has a path");
-    // Binaries lie in target/release, test binaries one directory below it, in deps.
-    let found = own.ancestors().skip(1).take(2).map(|directory| directory.join(name)).find(|path| path.is_file());
+    // Binaries lie in target/release, and test binaries in target/release/build/PACKAGE/HASH/out.
+    let found = own.ancestors().skip(1).take(5).map(|directory| directory.join(name)).find(|path| path.is_file());
     found.unwrap_or_else(|| {
         panic!("no `{name}` beside {}. Build it first: cargo build --release --workspace --bins", own.display())
     })

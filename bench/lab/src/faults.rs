@@ -245,7 +245,8 @@ fn all_names() -> Vec<&'static str> {
 /// Moves this program into its own namespaces, or exits with 77 if this user may not make them.
 pub(crate) fn leave_the_host_or_exit() {
     if let Err(error) = network::leave_the_host() {
-        Failure::general(format!("failed to create a network namespace: {error}")).advise("run it as root").report();
+        let failure = Failure::general(format!("failed to create a network namespace: {error}"));
+        let _ = failure.advise("run it as root").report();
         std::process::exit(CANNOT_RUN);
     }
 }

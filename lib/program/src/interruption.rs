@@ -273,7 +273,7 @@ async fn enforce_exit(mut signals: mpsc::UnboundedReceiver<Kind>) {
         () = command_blocks(first) => {}
     }
     let failure = steps().failure(first);
-    failure.report();
+    let _ = failure.report();
     // SAFETY: `_exit` takes a number and doesn't return. The usual exit would run destructors that other threads still
     // depend on.
     unsafe { libc::_exit(failure.kind as libc::c_int) }

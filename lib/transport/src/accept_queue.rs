@@ -248,7 +248,7 @@ mod tests {
         fn admits(&self, client: &ConnectionInfo) -> bool {
             let take = |tokens: usize| tokens.checked_sub(1);
             client.address() == Some([10, 0, 0, 0].into())
-                || self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+                || self.tokens.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
         }
 
         fn end_round(&self, scheduling_delay: Duration) {

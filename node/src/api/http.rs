@@ -104,6 +104,7 @@ impl Handler for HttpApi {
 
 impl HttpApi {
     /// Checks a request's head, reads its body, and runs its operation with metrics and a trace.
+    #[expect(clippy::result_large_err, reason = "the only caller turns the problem into a response immediately")]
     async fn respond(&self, head: &Parts, body: RequestBody) -> Result<Response<Bytes>, Problem> {
         let Accepted { operation, endpoint, caller, tracked, id, transaction, parameters, deadline } =
             match self.accept(head) {

@@ -193,8 +193,8 @@ impl Tree {
 
 /// Returns the entries in the content of a bundle.
 pub(crate) fn entries(bundle: &[u8]) -> Vec<Hash> {
-    let items = bundle.chunks_exact(ENTRY_LENGTH.len() + size_of::<Hash>());
-    items.map(|item| *item.last_chunk().expect("an entry follows its length")).collect()
+    let (items, _) = bundle.as_chunks::<{ ENTRY_LENGTH.len() + size_of::<Hash>() }>();
+    items.iter().map(|item| *item.last_chunk().expect("an entry follows its length")).collect()
 }
 
 /// Returns the inclusion proof of a leaf, from the tiles above it and those of the right edge.

@@ -1025,8 +1025,8 @@ impl Model {
     fn end_by_text(&self, first: usize, end: usize) -> usize {
         let Some(bytes_max) = self.page_text_bytes_max else { return end };
         let mut bytes = 0;
-        for index in first..end {
-            let Entry { author, transfer, debit, credit, .. } = &self.entries[index];
+        for (index, entry) in self.entries.iter().enumerate().take(end).skip(first) {
+            let Entry { author, transfer, debit, credit, .. } = entry;
             bytes += text_bytes(transfer.text) + text_bytes(debit.text) + text_bytes(credit.text);
             bytes += transfer.leg.map_or(0, names_bytes);
             bytes += author.map_or(0, |author| author.to_string().len());

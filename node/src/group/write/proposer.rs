@@ -136,6 +136,7 @@ impl Proposer {
     }
 
     /// Does what openraft's `client_write` does, and tells `observer` when the entry is committed and applied.
+    #[expect(clippy::result_large_err, reason = "the result has the same type as that of `client_write`")]
     async fn write_observed(&self, command: Command, observer: Arc<dyn WriteObserver>) -> Written {
         let (responder, answer) = ObservedResponder::new(observer);
         self.raft.client_write_ff(command, Some(responder)).await.map_err(RaftError::Fatal)?;
