@@ -8,7 +8,7 @@ set -euo pipefail
 . "$(dirname "$(realpath "$0")")/../prepare.sh"
 
 # The commit of the newest release. Until a release exists, it is a commit from shortly before 0.1.0.
-BASELINE=3421d6f4b9aeb733842036338f463955f12f5138
+BASELINE=c6110dc640f80f40601a369ea61b9e162fc6abd6
 baseline_tree=$CARGO_TARGET_DIR/upgrade-baseline/$BASELINE
 
 # Builds the baseline's binaries in $baseline_tree/target/release.
