@@ -8,7 +8,6 @@ channels:
 dependencies:
   # Lint and documentation.
   - cargo-deny=0.19.0
-  - llvm-tools=22.1.2 # for simulation/coverage.sh; its major version must be that of rustc's LLVM
   - mdbook=0.5.2
   - shellcheck=0.9.0
   - vale=3.13.1

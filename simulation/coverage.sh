@@ -26,9 +26,11 @@ esac
 [ $# -gt 0 ] || set -- --seeds 0..100
 # shellcheck source=tests/prepare.sh
 . tests/prepare.sh
-# The major version must be the LLVM version that `rustc -vV` prints.
-use_tools llvm-cov:llvm-tools
 prepare_build
+# The toolchain's own LLVM tools can always read the profiles that its compiler writes.
+llvm_tools=$(rustc --print target-libdir)/../bin
+[ -x "$llvm_tools/llvm-cov" ] || rustup component add llvm-tools
+PATH=$llvm_tools:$PATH
 
 output=$CARGO_TARGET_DIR/coverage
 simulator=$output/jangbu-sim
