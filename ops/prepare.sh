@@ -84,8 +84,9 @@ report_progress() { # PROFILE
     local started=$SECONDS rocksdb
     while sleep 30 && kill -0 $$ 2>/dev/null; do
         printf '   … %d min %02d s' $(((SECONDS - started) / 60)) $(((SECONDS - started) % 60))
+        # Only the output of the build script has a sibling named `run`.
         # shellcheck disable=SC2012 # ls sorts by time, and cargo's names are plain
-        rocksdb=$(ls -td "$CARGO_TARGET_DIR/$1"/build/rust-librocksdb-sys/*/out 2>/dev/null | head -n 1)
+        rocksdb=$(ls -td "$CARGO_TARGET_DIR/$1"/build/rust-librocksdb-sys/*/run/../out 2>/dev/null | head -n 1)
         if [ -n "$rocksdb" ] && [ ! -e "$rocksdb/librocksdb.a" ]; then
             printf ', RocksDB: %d of 349 C++ sources' "$(find "$rocksdb" -name '*.o' | wc -l)"
         fi
