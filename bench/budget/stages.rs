@@ -116,7 +116,9 @@ impl Stage {
     /// Enough to average out noise.
     pub(crate) const fn rounds(self) -> u64 {
         match self {
-            Stage::Decode | Stage::Encode | Stage::LogRecord | Stage::TextDecode | Stage::TextLogRecord => 64,
+            Stage::Decode | Stage::Encode | Stage::TextDecode => 64,
+            // On a busy machine, the log may fill one more spare segment with zeros. That must fit in the tolerance.
+            Stage::LogRecord | Stage::TextLogRecord => 256,
             Stage::Apply | Stage::TextApply => 128,
             // Eight flushes, then sixteen.
             Stage::StateWrite | Stage::TextStateWrite => 128,
