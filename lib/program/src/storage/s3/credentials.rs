@@ -1,14 +1,14 @@
 //! Checks the credentials that `object_store` fetches while a program runs.
 //!
-//! That library panics if a key can't be sent in a header, or if the metadata endpoint responds with a firewall's page.
-//! Here both become errors, after which a continuous backup tries again.
+//! If a key can't be sent in a header, or the metadata endpoint responds with a firewall's page, that library reports
+//! only an invalid header value. The error from this module names the cause. A continuous backup then tries again.
 
-use std::{panic::AssertUnwindSafe, sync::Arc};
+use std::{error::Error, iter, sync::Arc};
 
-use futures_util::FutureExt as _;
 use object_store::{
     CredentialProvider,
     aws::{AwsCredential, AwsCredentialProvider},
+    client::{HttpError, HttpErrorKind},
 };
 
 use super::variables::is_printable_ascii;
@@ -21,14 +21,23 @@ impl CredentialProvider for CheckedCredentials {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let fetched = AssertUnwindSafe(self.0.get_credential()).catch_unwind().await;
-        let credential = fetched.map_err(|_panic| malformed())??;
+        let credential = match self.0.get_credential().await {
+            Err(error) if is_invalid_request(&error) => return Err(malformed()),
+            fetched => fetched?,
+        };
         let token = credential.token.as_deref().unwrap_or_default();
         if !is_printable_ascii(credential.key_id.as_bytes()) || !is_printable_ascii(token.as_bytes()) {
             return Err(malformed());
         }
         Ok(credential)
     }
+}
+
+/// Returns whether a request couldn't be built from an earlier response or from the token file.
+fn is_invalid_request(error: &object_store::Error) -> bool {
+    iter::successors(error.source(), |&error| error.source())
+        .filter_map(|error| error.downcast_ref::<HttpError>())
+        .any(|error| error.kind() == HttpErrorKind::InvalidRequest)
 }
 
 fn malformed() -> object_store::Error {

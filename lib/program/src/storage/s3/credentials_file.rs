@@ -46,7 +46,7 @@ fn parse_selected_profile(text: &str) -> Result<Arc<AwsCredential>, String> {
     let selected = env::var("AWS_PROFILE").unwrap_or_default();
     let profile = if selected.is_empty() { "default" } else { selected.as_str() };
     let settings = settings_of(profile, text);
-    // `object_store` panics if a value can't be sent in a header.
+    // `object_store` sends these values in headers.
     if !settings.values().all(|value| is_printable_ascii(value.as_bytes())) {
         return Err(format!("the profile [{profile}] contains a character that isn't printable ASCII"));
     }

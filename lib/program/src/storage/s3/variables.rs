@@ -1,6 +1,6 @@
 //! Reads and checks the `AWS_` variables that configure a bucket.
 //!
-//! `object_store` puts their values into URLs and headers unchecked, and panics if a value doesn't fit there.
+//! `object_store` puts their values into URLs and headers unchecked, and its errors don't name the variable.
 //!
 //! Invariants
 //! * An error names the variable, and doesn't quote its value, which may be a secret.
