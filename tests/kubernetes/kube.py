@@ -387,8 +387,11 @@ class Release(Namespace):
         self.jangbu("account", "create", "--ledger=800", "--code=1", "--timeout=2s", code=UNAVAILABLE)
         self.toolbox("resume", "writes")
 
-    def wait_until_healthy(self):
+    def wait_for_ready_voters(self):
         wait_for("ready voters", lambda: sum(map(is_ready, self.pods("voter"))) == self.voters_count)
+
+    def wait_until_healthy(self):
+        self.wait_for_ready_voters()
         wait_for("a healthy cluster", self.health)
 
     def verify(self, acknowledged):

@@ -61,7 +61,7 @@ class ServiceAccounts(unittest.TestCase):
         # `--wait` would time out, because every voter warns that it lacks the offline provider's keys.
         cls.release.helm("install")
         with cls.release.explaining_failure():
-            wait_for("ready voters", lambda: sum(map(is_ready, cls.release.pods("voter"))) == 3)
+            cls.release.wait_for_ready_voters()
             wait_for("a ready replica", lambda: any(map(is_ready, cls.release.pods("replica"))))
         cls.ca = cls.release.get("configmap", "jangbu-ca")["data"]
         for account_id in (1, 2):
