@@ -33,6 +33,7 @@
 //!
 //! Invariants
 //! * A call in doubt (an attempt may have been carried out) never ends with an error that says that nothing was done.
+//! * The maximum number of attempts never keeps a call waiting at a silent node, unless that maximum is less than 3.
 //! * When everything fails, retries add a tenth to the load instead of multiplying it: each call refills the budget by
 //!   a tenth. When everything is slow, hedges add a thirtieth.
 //!
@@ -87,7 +88,7 @@ const HOLD_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct RetryPolicy {
     /// The time limit for all attempts together.
     pub(crate) deadline: Duration,
-    /// The maximum number of attempts that reach a node.
+    /// A failed attempt isn't retried once this many attempts have reached a node. Hedges can exceed the number.
     pub(crate) attempts_max: u32,
 }
 
@@ -216,12 +217,12 @@ impl<F> Call<F> {
         let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
         attempts.in_doubt |= failure.maybe_done;
 
-        // Attempts that waited together for a lost leader count as one. Otherwise a single retry might be left, and
-        // might go to the lost leader.
-        let is_one_of_several = failure.next == Next::AnyNode && !attempts.in_flight.is_empty();
-        if !failure.was_sent || is_one_of_several {
+        // Overlapping attempts count as one. Otherwise hedges could leave no retry for the attempt that ends last.
+        let is_overlapping = !attempts.in_flight.is_empty();
+        if !failure.was_sent || is_overlapping {
             attempts.received_count -= 1;
         }
+        let is_one_of_several = is_overlapping && failure.next == Next::AnyNode;
         CountedFailure { is_first_doubt, is_one_of_several }
     }
 
@@ -447,21 +448,15 @@ impl Retrier {
     }
 
     /// Returns whether a call whose nodes are silent may ask another node as well. May spend from the budget.
+    ///
+    /// Attempts that have failed don't prevent a hedge. The other nodes fail the call while they replace a silent
+    /// leader, and the call would then wait for that leader until its deadline.
     fn may_hedge<F>(&self, call: &Call<F>) -> bool {
         let next = self.next_node(&call.attempts);
-        let configured = call.policy.attempts_max;
-        let attempts_max = if !call.attempts.in_doubt {
-            // One attempt is kept for a retry, because nodes report unknown outcomes when another leader was elected.
-            configured.saturating_sub(1)
-        } else if configured < 3 {
-            // A client with so few attempts asks only one node at a time.
-            configured
-        } else {
-            // The retry after an unknown outcome may go to the old leader, so even the last attempt can be hedged.
-            configured.saturating_add(1)
-        };
+        // One attempt is kept for a retry, because nodes report unknown outcomes when another leader was elected.
+        let in_flight_max = call.policy.attempts_max.saturating_sub(1) as usize;
         (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
-            && call.attempts.received_count < attempts_max
+            && call.attempts.in_flight.len() < in_flight_max
             && self.has_alternative(&call.attempts)
             && self.may_leave(call.attempts.in_flight[0].sent(), next)
     }

@@ -6,11 +6,15 @@
 
 use std::time::Duration;
 
-use crate::faults::cluster::{self, FAULTS, Kind, Recovery};
+use crate::faults::cluster::{self, FAULTS, Kind};
 
 /// The node that the repeated faults never kill. A follower's fault strikes the follower with the lowest id, and this
 /// node hands over its leadership before a leader is killed.
 pub const SPARED_NODE: u64 = 3;
+
+/// How long a leader whose disk hangs takes to step down. Together with the margin for a step, this must be shorter
+/// than a fault. Otherwise a step could wait until the disk recovers, and still pass the check.
+const STEP_DOWN_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy)]
 pub enum Fault {
@@ -42,13 +46,13 @@ impl Fault {
     /// Returns how long the fault may stall a step, given how long it took until the cluster was repaired.
     pub fn stall_max(self, lasted: Duration) -> Duration {
         let Fault::Cluster(fault) = self else { return Duration::ZERO };
-        let bound = |recovery: Recovery| Duration::from_secs_f64(recovery.bound_ms("metro") / 1e3);
+        let recovery = Duration::from_secs_f64(fault.recovery.bound_ms("metro") / 1e3);
         match fault.kind {
             // This is the only fault that leaves no quorum, and the restart takes longer as the log grows.
-            Kind::AllKilled => lasted + bound(fault.recovery),
+            Kind::AllKilled => lasted + recovery,
             // A flush waits for the log's sync. If one becomes due, the leader applies nothing until it is replaced.
-            Kind::LeaderDiskFrozen | Kind::LeaderLogThreadStopped => bound(Recovery::AfterStall),
-            _ => bound(fault.recovery),
+            Kind::LeaderDiskFrozen | Kind::LeaderLogThreadStopped => STEP_DOWN_TIME,
+            _ => recovery,
         }
     }
 

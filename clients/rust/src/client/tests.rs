@@ -228,16 +228,71 @@ async fn after_an_election_retries_continue_past_the_faulty_node() {
     assert!(took < Duration::from_millis(1_500), "{took:?}");
 }
 
-/// The others have refused their hedges before the election, so the retry is the last attempt, and goes to the faulty
-/// node.
+/// The others have refused their hedges before the election, so the retry goes to the faulty node.
 #[tokio::test(start_paused = true)]
-async fn after_an_election_the_last_attempt_is_hedged() {
+async fn after_an_election_a_retry_at_the_faulty_node_is_hedged() {
     let cluster = Cluster::start(3).await;
     let client = experienced(&cluster).await;
     cluster.nodes[0].script([Act::FailLate(Duration::from_secs(2), unknown()), Act::Hang]);
     cluster.nodes[1..].iter().for_each(|node| node.script([Act::FailLate(Duration::from_millis(400), no_leader())]));
     let took = pay(&client, 21..=21).await;
     assert!(took < Duration::from_millis(2_500), "{took:?}");
+}
+
+/// A leader whose disk hangs never responds, and the other nodes fail the call until they have replaced that leader.
+#[tokio::test(start_paused = true)]
+async fn a_call_leaves_a_silent_node_even_if_every_other_node_has_failed_it() {
+    let failures = [no_leader(), unknown(), reason::overloaded("the leader is behind", Duration::from_millis(100))];
+    for failure in failures {
+        for silent_index in 0..3 {
+            let cluster = Cluster::start(3).await;
+            let client = experienced(&cluster).await.with_deadline(Duration::from_secs(30));
+            for (index, node) in cluster.nodes.iter().enumerate() {
+                if index == silent_index {
+                    node.set_silent(true);
+                } else {
+                    node.script([Act::Fail(failure.clone())]);
+                }
+            }
+
+            let started = Instant::now();
+            let outcome = client.create_transfers(&[payment(21, 1)]).await;
+            let case = format!("node {silent_index} is silent, and the others respond with: {}", failure.message());
+            assert!(outcome.is_ok(), "{case}: {outcome:?}");
+            assert!(started.elapsed() < Duration::from_secs(2), "{case}: {:?}", started.elapsed());
+            assert_eq!(cluster.moved(), Amount(21), "{case}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_hedges_leave_a_retry_for_a_late_unknown_outcome() {
+    let cluster = Cluster::start(3).await;
+    let client = experienced(&cluster).await.with_deadline(Duration::from_secs(30));
+    cluster.nodes[0].script([Act::FailLate(Duration::from_secs(5), unknown())]);
+    for node in &cluster.nodes[1..] {
+        node.script(std::iter::repeat_n(Act::Fail(no_leader()), 1_000));
+    }
+
+    client.create_transfers(&[payment(21, 1)]).await.unwrap();
+    assert_eq!(cluster.moved(), Amount(21));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_waits_at_a_silent_node_backs_off_from_the_nodes_that_fail_it() {
+    for failure in [no_leader(), unknown(), reason::overloaded("full", Duration::from_millis(100))] {
+        let cluster = Cluster::start(3).await;
+        let client = experienced(&cluster).await.with_deadline(Duration::from_secs(30));
+        cluster.nodes[0].set_silent(true);
+        for node in &cluster.nodes[1..] {
+            node.script(std::iter::repeat_n(Act::Fail(failure.clone()), 1_000));
+        }
+
+        let outcome = client.create_transfers(&[payment(21, 1)]).await;
+        assert_eq!(ids_in_doubt(outcome), [21]);
+        let received = received_counts(&cluster);
+        assert!(received[1] + received[2] <= 12, "{received:?} with: {}", failure.message());
+    }
 }
 
 #[tokio::test(start_paused = true)]
