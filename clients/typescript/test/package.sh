@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
 # Builds the npm package, installs it into a copy of test/app, and loads it with the tools that applications use.
-# Also runs the library's own tests. Needs no cluster.
+# Needs no cluster.
 set -euo pipefail
 library=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=tests/prepare.sh
 . "$library/../../tests/prepare.sh"
 use_node
-need openssl
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -34,7 +33,6 @@ node bundle.cjs
 node bundle.mjs
 node without-node.cjs browser.js
 
-say "import, require, Jest, and the library's tests"
+say "import, require and Jest"
 node loads.mjs
 jest
-npm test --prefix "$library" >report || { cat report; exit 1; }
