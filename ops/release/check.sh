@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs each artifact of build.sh into a clean Debian root, and makes a payment with it. Needs root, on Debian.
+# Installs each artifact of build.sh into a clean Debian root, and makes a payment with it.
+# Needs root and micromamba, on Debian.
 #
 #   ops/release/check.sh OUT
 #
@@ -17,6 +18,8 @@ here=$(dirname "$(realpath "$0")")
 # shellcheck source=ops/release/debian-root.sh
 . "$here/debian-root.sh"
 [ "$(id -u)" -eq 0 ] || fail "this needs root" "run it with sudo"
+# Debian's Node.js is too old, so the roots get a copy of the self-contained installation that micromamba creates.
+command -v micromamba >/dev/null || fail "there is no micromamba" "install it, and run this again"
 need ip:iproute2 javac:default-jdk-headless
 use_tools helm:kubernetes-helm node:nodejs
 use_go
@@ -99,7 +102,7 @@ END
 tar -xf "$out"/jangbu-*-linux-*.tar.gz -C "$work"
 javac -cp "$(echo "$out"/jangbu-*.jar)" -d "$work/check" "$work"/jangbu-*/share/doc/jangbu/clients/java/examples/Pay.java
 build_go_example
-cp -a "$tools/nodejs" "$work/check/" # Debian's Node.js is too old
+cp -a "$tools/nodejs" "$work/check/"
 chmod -R a+rX "$work/check"
 
 check_chart
