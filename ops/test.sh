@@ -308,7 +308,11 @@ check_generated_files() {
 
 simulate_with_assertions() {
     build --bin jangbu-sim --config simulation/gate.toml
-    "$binaries/jangbu-sim" run --seeds "$seed..$((seed + 100000))" "$@"
+    # The simulator starts its own binary for each seed, so another build must not replace that binary during the run.
+    local simulator=$CARGO_TARGET_DIR/assertions/jangbu-sim
+    mkdir -p "${simulator%/*}"
+    ln -f "$binaries/jangbu-sim" "$simulator"
+    "$simulator" run --seeds "$seed..$((seed + 100000))" "$@"
 }
 
 test_chart() {
