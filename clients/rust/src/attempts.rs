@@ -111,6 +111,11 @@ impl<F> Attempts<F> {
         self.sent.iter().filter(|sent| sent.node == node).count()
     }
 
+    /// Returns the most recent attempt, whether it has ended or not. Panics if no attempt was sent.
+    pub(crate) fn latest(&self) -> Sent {
+        *self.sent.last().expect("a call begins with an attempt")
+    }
+
     /// Returns the attempts that were sent before `attempt`, whether they have ended or not.
     pub(crate) fn before(&self, attempt: &Attempt<F>) -> impl Iterator<Item = Sent> {
         self.sent[..attempt.number].iter().copied()

@@ -56,9 +56,9 @@ pub struct ClientConfig {
     pub deadline: Duration,
     /// The maximum number of attempts per call. The default is 4.
     ///
-    /// * Attempts that didn't reach a node aren't counted, and attempts that overlap count as one.
-    /// * A call that is waiting for an unresponsive node is also sent to other nodes (it is *hedged*), even after its
-    ///   last attempt. The client's retry budget limits these extra requests.
+    /// * Attempts that didn't reach a node aren't counted, and attempts that waited for the same leader count as one.
+    /// * After an unknown outcome, the last attempt can still be hedged, that is, also sent to a second node.
+    /// * Failed attempts no longer count once the call has waited 5 seconds for an unresponsive node.
     /// * With fewer than 3 attempts, the client tries only one node at a time, so an unresponsive node can use up the
     ///   entire deadline.
     pub attempts_max: u32,

@@ -277,6 +277,11 @@ impl Node {
         self.lock().acts.extend(acts);
     }
 
+    /// Drops the remaining acts, so that the node serves its next writes normally.
+    pub(crate) fn clear_script(&self) {
+        self.lock().acts.clear();
+    }
+
     /// Returns the writes that have reached the node.
     pub(crate) fn received(&self) -> Vec<Received> {
         self.lock().received.clone()

@@ -33,7 +33,6 @@
 //!
 //! Invariants
 //! * A call in doubt (an attempt may have been carried out) never ends with an error that says that nothing was done.
-//! * The maximum number of attempts never keeps a call waiting at a silent node, unless that maximum is less than 3.
 //! * When everything fails, retries add a tenth to the load instead of multiplying it: each call refills the budget by
 //!   a tenth. When everything is slow, hedges add a thirtieth.
 //!
@@ -80,6 +79,10 @@ const HEDGE_COST: f64 = 3.0;
 /// an election usually ends sooner.
 const OVERDRAFT_AFTER: Duration = Duration::from_secs(2);
 
+/// How long a call's failed attempts keep it from leaving a silent node, counted from its latest attempt. Replacing a
+/// stalled leader takes nearly this long. Earlier hedges would spend the budget that the call needs after the election.
+const FAILURES_EXPIRE_AFTER: Duration = Duration::from_secs(5);
+
 /// The pause before a call that can't be hedged yet checks again.
 const HOLD_PAUSE: Duration = Duration::from_millis(50);
 
@@ -88,7 +91,7 @@ const HOLD_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct RetryPolicy {
     /// The time limit for all attempts together.
     pub(crate) deadline: Duration,
-    /// A failed attempt isn't retried once this many attempts have reached a node. Hedges can exceed the number.
+    /// The maximum number of attempts that reach a node.
     pub(crate) attempts_max: u32,
 }
 
@@ -217,13 +220,22 @@ impl<F> Call<F> {
         let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
         attempts.in_doubt |= failure.maybe_done;
 
-        // Overlapping attempts count as one. Otherwise hedges could leave no retry for the attempt that ends last.
-        let is_overlapping = !attempts.in_flight.is_empty();
-        if !failure.was_sent || is_overlapping {
+        // Attempts that waited together for a lost leader count as one. Otherwise a single retry might be left, and
+        // might go to the lost leader.
+        let is_one_of_several = failure.next == Next::AnyNode && !attempts.in_flight.is_empty();
+        if !failure.was_sent || is_one_of_several {
             attempts.received_count -= 1;
         }
-        let is_one_of_several = is_overlapping && failure.next == Next::AnyNode;
         CountedFailure { is_first_doubt, is_one_of_several }
+    }
+
+    /// Stops counting the failed attempts if the call has only waited for a long time. The other nodes refuse a call
+    /// while they replace a stalled leader, and the call would otherwise wait for that leader until its deadline.
+    fn expire_failures(&mut self) {
+        let attempts = &mut self.attempts;
+        if attempts.latest().sent_at.elapsed() >= FAILURES_EXPIRE_AFTER {
+            attempts.received_count = attempts.in_flight.len() as u32;
+        }
     }
 
     /// Gives up the attempts in flight and any retry. An abandoned attempt may still be carried out.
@@ -336,7 +348,12 @@ impl Retrier {
                 }
                 Err(_) => {
                     let is_retry_due = call.retry_at.take().is_some();
-                    if is_retry_due || self.may_hedge(call) {
+                    if is_retry_due {
+                        return ControlFlow::Continue(());
+                    }
+
+                    call.expire_failures();
+                    if self.may_hedge(call) {
                         return ControlFlow::Continue(());
                     }
                     hedge_at = Instant::now() + HOLD_PAUSE;
@@ -448,15 +465,23 @@ impl Retrier {
     }
 
     /// Returns whether a call whose nodes are silent may ask another node as well. May spend from the budget.
-    ///
-    /// Attempts that have failed don't prevent a hedge. The other nodes fail the call while they replace a silent
-    /// leader, and the call would then wait for that leader until its deadline.
     fn may_hedge<F>(&self, call: &Call<F>) -> bool {
+        let configured = call.policy.attempts_max;
+        if configured < 3 {
+            // A client with so few attempts asks only one node at a time.
+            return false;
+        }
+
         let next = self.next_node(&call.attempts);
-        // One attempt is kept for a retry, because nodes report unknown outcomes when another leader was elected.
-        let in_flight_max = call.policy.attempts_max.saturating_sub(1) as usize;
+        let attempts_max = if !call.attempts.in_doubt {
+            // One attempt is kept for a retry, because nodes report unknown outcomes when another leader was elected.
+            configured - 1
+        } else {
+            // The retry after an unknown outcome may go to the old leader, so even the last attempt can be hedged.
+            configured.saturating_add(1)
+        };
         (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
-            && call.attempts.in_flight.len() < in_flight_max
+            && call.attempts.received_count < attempts_max
             && self.has_alternative(&call.attempts)
             && self.may_leave(call.attempts.in_flight[0].sent(), next)
     }

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use jangbu_ledger::{AccountFilterFlags, Amount, Cursor, TransferFlags};
 use jangbu_proto::batch::EVENTS_MAX;
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 
 use super::*;
 use crate::fake::{Act, Cluster, drawn_acts, no_leader, payment, unknown};
@@ -228,9 +229,10 @@ async fn after_an_election_retries_continue_past_the_faulty_node() {
     assert!(took < Duration::from_millis(1_500), "{took:?}");
 }
 
-/// The others have refused their hedges before the election, so the retry goes to the faulty node.
+/// The others have refused their hedges before the election, so the retry is the last attempt, and goes to the faulty
+/// node.
 #[tokio::test(start_paused = true)]
-async fn after_an_election_a_retry_at_the_faulty_node_is_hedged() {
+async fn after_an_election_the_last_attempt_is_hedged() {
     let cluster = Cluster::start(3).await;
     let client = experienced(&cluster).await;
     cluster.nodes[0].script([Act::FailLate(Duration::from_secs(2), unknown()), Act::Hang]);
@@ -239,11 +241,15 @@ async fn after_an_election_a_retry_at_the_faulty_node_is_hedged() {
     assert!(took < Duration::from_millis(2_500), "{took:?}");
 }
 
-/// A leader whose disk hangs never responds, and the other nodes fail the call until they have replaced that leader.
+/// The ways in which a node fails a call while the cluster is replacing a stalled leader.
+fn failures_before_an_election() -> [Status; 3] {
+    [no_leader(), unknown(), reason::overloaded("the leader is behind", Duration::from_millis(100))]
+}
+
+/// A leader whose disk hangs never responds, not even after it has been replaced.
 #[tokio::test(start_paused = true)]
 async fn a_call_leaves_a_silent_node_even_if_every_other_node_has_failed_it() {
-    let failures = [no_leader(), unknown(), reason::overloaded("the leader is behind", Duration::from_millis(100))];
-    for failure in failures {
+    for failure in failures_before_an_election() {
         for silent_index in 0..3 {
             let cluster = Cluster::start(3).await;
             let client = experienced(&cluster).await.with_deadline(Duration::from_secs(30));
@@ -259,28 +265,15 @@ async fn a_call_leaves_a_silent_node_even_if_every_other_node_has_failed_it() {
             let outcome = client.create_transfers(&[payment(21, 1)]).await;
             let case = format!("node {silent_index} is silent, and the others respond with: {}", failure.message());
             assert!(outcome.is_ok(), "{case}: {outcome:?}");
-            assert!(started.elapsed() < Duration::from_secs(2), "{case}: {:?}", started.elapsed());
+            assert!(started.elapsed() < Duration::from_secs(6), "{case}: {:?}", started.elapsed());
             assert_eq!(cluster.moved(), Amount(21), "{case}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn refused_hedges_leave_a_retry_for_a_late_unknown_outcome() {
-    let cluster = Cluster::start(3).await;
-    let client = experienced(&cluster).await.with_deadline(Duration::from_secs(30));
-    cluster.nodes[0].script([Act::FailLate(Duration::from_secs(5), unknown())]);
-    for node in &cluster.nodes[1..] {
-        node.script(std::iter::repeat_n(Act::Fail(no_leader()), 1_000));
-    }
-
-    client.create_transfers(&[payment(21, 1)]).await.unwrap();
-    assert_eq!(cluster.moved(), Amount(21));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_call_that_waits_at_a_silent_node_backs_off_from_the_nodes_that_fail_it() {
-    for failure in [no_leader(), unknown(), reason::overloaded("full", Duration::from_millis(100))] {
+    for failure in failures_before_an_election() {
         let cluster = Cluster::start(3).await;
         let client = experienced(&cluster).await.with_deadline(Duration::from_secs(30));
         cluster.nodes[0].set_silent(true);
@@ -293,6 +286,26 @@ async fn a_call_that_waits_at_a_silent_node_backs_off_from_the_nodes_that_fail_i
         let received = received_counts(&cluster);
         assert!(received[1] + received[2] <= 12, "{received:?} with: {}", failure.message());
     }
+}
+
+/// A leader that can't replicate is replaced after 4.5 s. It then accepts the retry, but can't forward it.
+#[tokio::test(start_paused = true)]
+async fn a_call_keeps_enough_budget_to_leave_a_stalled_leader_after_the_election() {
+    let cluster = Cluster::start(3).await;
+    let client = experienced(&cluster).await.with_deadline(Duration::from_secs(10));
+    let elected_after = Duration::from_millis(4_500);
+    cluster.nodes[0].script([Act::FailLate(elected_after, unknown()), Act::Hang]);
+    for node in &cluster.nodes[1..] {
+        node.script([Act::FailLate(Duration::from_secs(2), no_leader())]);
+        node.script(std::iter::repeat_n(Act::Fail(no_leader()), 1_000));
+    }
+
+    let elect = async {
+        sleep(elected_after).await;
+        cluster.nodes[1..].iter().for_each(|node| node.clear_script());
+    };
+    let (took, ()) = tokio::join!(pay(&client, 21..=21), elect);
+    assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
