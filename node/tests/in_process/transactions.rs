@@ -354,7 +354,13 @@ async fn the_stream_books_steps_unless_their_message_also_has_records() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_books_no_further_steps_while_large_replies_are_unread() {
     const REQUESTS_COUNT: u128 = 24;
-    let cluster = Cluster::with_accounts(1).await;
+    // An unoptimized node is so slow with these requests that it would refuse some of them as an overload.
+    let cluster = Cluster::adjusted(1, |config| {
+        config.limits.overload_control = false;
+        config.limits.queue_wait_ms_max = 60_000;
+    })
+    .await;
+    cluster.open_accounts().await;
     let large = with_legs(step("large", "pay", legs_of_one(64)));
     let mut requests = Vec::new();
     for number in 0..REQUESTS_COUNT {
