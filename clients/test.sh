@@ -6,7 +6,8 @@
 #   clients/test.sh --PART…   only these:
 #     --python, --typescript, --java, --go
 #                  one library: the scripts of conformance/, and planted bugs that they must find; 5,000 concurrent
-#                  calls while the leader is killed; and the installed package with its examples
+#                  calls while the leader is killed; and the installed package with its examples and its
+#                  program of tests/released
 #     --recipes    the code of docs/guides/recipes, and the card recipe against a model
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
@@ -111,6 +112,7 @@ on_cluster() {
 
 # Runs a command with the variables that a README's reader has.
 in_dev_shell() (
+    unset JANGBU_TOKEN # it grants only ledger 700, and Go's ConfigFromEnv would read it
     eval "$(jangbu dev env --dir "$CLUSTER")"
     "$@"
 )
@@ -235,6 +237,7 @@ package_python() {
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
     PYTHONPATH=$work/site python3 python/examples/pay.py
     PYTHONPATH=$work/site in_dev_shell python3 python/tests/readme.py
+    PYTHONPATH=$work/site in_dev_shell python3 ../tests/released/wallet.py
     PYTHONPATH=$work/site:conformance retried python3 python/tests/preload.py
     PYTHONPATH=$work/site retried conformance/service.py python3 python/examples/service.py
 }
@@ -243,17 +246,18 @@ package_typescript() {
     say "TypeScript: npm package, and its types"
     npm pack --silent --ignore-scripts --pack-destination "$work" ./typescript >/dev/null
     mkdir "$work/app"
-    cp typescript/examples/*.js "$work/app"
+    cp typescript/examples/*.js ../tests/released/wallet.ts "$work/app"
     node typescript/test/readme.js >"$work/app/readme.js"
     (
         cd "$work/app"
         echo '{"type": "module", "private": true}' >package.json
         npm install --silent --no-audit --prefer-offline "$work"/jangbu-*.tgz typescript@5.9.3 @types/node@20.19.25
         npx tsc --noEmit --allowJs --checkJs --strict --noImplicitAny false --skipLibCheck false \
-            --module nodenext --target es2022 --types node ./*.js
+            --module nodenext --target es2022 --types node ./*.js wallet.ts
     )
     node "$work/app/pay.js"
     in_dev_shell node "$work/app/readme.js"
+    in_dev_shell node "$work/app/wallet.ts"
     retried conformance/service.py node "$work/app/service.js"
 }
 
@@ -265,6 +269,7 @@ package_java() {
     "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay
     cat java/README.md ../docs/reference/library-transfers.md >"$work/java-pages.md"
     in_dev_shell "${java[@]}" -cp "$work/java" io.jangbu.Readme "$work/java-pages.md" "$work/jangbu.jar"
+    in_dev_shell "${java[@]}" -cp "$work/jangbu.jar" ../tests/released/Wallet.java
     retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 }
 
@@ -279,6 +284,7 @@ package_go() {
         go mod init shop
         grep '^    go mod ' "$clients/go/README.md" | GOPROXY=off sh -e
         go run .
+        in_dev_shell go run "$clients/../tests/released/wallet.go"
         retried go test -C "$clients/go" -vet=off -count=1 -run ^Example .
     )
 }

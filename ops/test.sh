@@ -35,10 +35,10 @@ lint        fixed     1        8      .
 docs        fixed     1        1      docs README.md tests/docs
 cluster     fixed     4        0      node raft-store lib ops/cli ops/cluster tests/cluster tests/harness tests/network
 sim         fixed     4        0      simulation ledger node raft-store clients/rust
-python      spare     4        1      clients/python clients/conformance clients/test.sh
-typescript  spare     4        1      clients/typescript clients/conformance clients/test.sh
-java        spare     3        1      clients/java clients/conformance clients/test.sh
-go          spare     3        2      clients/go clients/conformance clients/test.sh
+python      spare     4        1      clients/python clients/conformance clients/test.sh tests/released
+typescript  spare     4        1      clients/typescript clients/conformance clients/test.sh tests/released
+java        spare     3        1      clients/java clients/conformance clients/test.sh tests/released
+go          spare     3        2      clients/go clients/conformance clients/test.sh tests/released
 http        spare     2        1      node/src/api clients docs/guides/recipes docs/concepts ops/deploy/nginx tests/fixtures
 ecosystems  spare     2        2      node/src/api/http/openapi.json clients/conformance/generated clients/typescript
 publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md docs/operating/rebooking.md docs/operating/incorrect-payments.md
