@@ -19,7 +19,6 @@ pub struct Health {
     /// Whether no problem was found. Like `quorum_margin`, it is `None` if no node responded.
     healthy: Option<bool>,
     /// Whether nodes answer, but none of them is in a cluster.
-    #[serde(rename = "unmade")]
     uninitialized: bool,
     pub leader_id: Option<u64>,
     /// The number of members, responding or not. Without a cluster, it is the number of nodes that respond.

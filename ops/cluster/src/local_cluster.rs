@@ -68,8 +68,6 @@ pub struct Node {
     /// The node's client address. Like the other addresses, it has the form host:port.
     pub client: String,
     pub peer: String,
-    /// The alias lets `jangbu dev stop` stop the nodes that an earlier build has started.
-    #[serde(alias = "http")]
     pub metrics: String,
     /// The address of the HTTP API, if the node serves it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -237,12 +237,3 @@ async fn a_segment_or_an_anchor_of_another_node_is_refused() {
         assert!(error.contains(name) && error.contains("belongs to another node"), "{error}");
     }
 }
-
-#[tokio::test]
-async fn a_segment_of_an_earlier_format_is_not_mistaken_for_an_empty_log() {
-    let data_dir = tempdir().unwrap();
-    fs::create_dir_all(data_dir.path().join(LOG)).unwrap();
-    fs::write(data_dir.path().join(OLDEST).with_extension("log"), "records").unwrap();
-    let error = TestLog::open(data_dir.path(), 1).await.err().expect("the directory is refused").to_string();
-    assert!(error.contains("earlier format"), "{error}");
-}

@@ -428,11 +428,6 @@ impl Directory<'_> {
             match Name::of(&path) {
                 Name::Segment(sequence) => listing.segments.push(sequence),
                 Name::Spare(number) => listing.spares.push((number, path)),
-                Name::OldSegment => {
-                    let reason = "this log segment has an earlier format, which this binary doesn't read. Run the \
-                                  binary that wrote it, and don't change or remove the directory";
-                    return Err(StoreError::Refused { path, reason: reason.into() });
-                }
                 Name::Unknown => {
                     tracing::warn!(path = %path.display(), "ignored an unknown file in the log's directory")
                 }

@@ -99,8 +99,6 @@ pub(super) struct Spares {
 pub(super) enum Name {
     Segment(u64),
     Spare(u64),
-    /// A segment of an earlier format, whose suffix was `.log`.
-    OldSegment,
     Unknown,
 }
 
@@ -116,9 +114,6 @@ impl Name {
             && let Ok(number) = digits.parse()
         {
             return Self::Spare(number);
-        }
-        if name.strip_suffix(".log").is_some_and(|digits| digits.len() == 12 && digits.parse::<u64>().is_ok()) {
-            return Self::OldSegment;
         }
         Self::Unknown
     }
@@ -308,6 +303,5 @@ mod tests {
         assert_eq!(Name::of(&Spares::default().next_path(dir)), Name::Spare(1));
         assert_eq!(Name::of(Path::new("/log/notes.txt")), Name::Unknown);
         assert_eq!(Name::of(Path::new("/log/x.log")), Name::Unknown);
-        assert_eq!(Name::of(Path::new("/log/000000000007.log")), Name::OldSegment);
     }
 }
