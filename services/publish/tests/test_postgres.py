@@ -547,7 +547,7 @@ class Schemas(Case):
         self.assertIn("certificate", books.copy(PGSSLROOTCERT=str(postgres().directory / "other-ca.crt"), code=5))
         books.copy()
         [current] = books.sql("SELECT format FROM publisher_state")
-        for other in (int(current) - 1, int(current) + 1):
+        for other in (3, int(current) + 1):
             books.sql(f"UPDATE publisher_state SET format = {other}")
             self.assertIn(f"the copy has format {other}", books.copy(code=2))
             self.assertIn("create a new copy", books.verify(code=2))

@@ -5,6 +5,8 @@
 //! * Rows change only in a transaction that has moved the position by compare-and-set.
 //! * After an error the session is dropped, which rolls back its transaction.
 
+mod migration;
+
 use std::{fmt, pin::pin, str::FromStr, time::Duration};
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -22,7 +24,9 @@ use super::{
 };
 use crate::source::{ALL_LEDGERS, describe_ledger};
 
-/// The version of `schema.sql`, and of the rows in it.
+const SCHEMA: &str = include_str!("schema.sql");
+
+/// The version of `schema.sql`, and of the rows in it. A new version needs a migration and a fixture (`tests/fixtures`).
 const FORMAT: i32 = 5;
 
 /// PostgreSQL would cut a longer name.
@@ -197,21 +201,23 @@ impl Database {
         Ok(())
     }
 
-    /// Returns the state of the copy, or `None` if the schema has no copy.
-    pub(super) async fn state(&self) -> Result<Option<State>, Failure> {
+    /// Returns the format of the copy, or `None` if the schema has no copy.
+    async fn format(&self) -> Result<Option<i32>, Failure> {
         let table = format!("{}.publisher_state", self.schema);
         if self.value("SELECT to_regclass($1) IS NULL", &[&table]).await? {
             return Ok(None);
         }
-        let format: i32 = match self.query("SELECT format FROM publisher_state", &[]).await?.as_slice() {
-            [row] => column(row, "format")?,
-            rows => return Err(damaged(format!("{table} has {} rows instead of one", rows.len()))),
-        };
+        match self.query("SELECT format FROM publisher_state", &[]).await?.as_slice() {
+            [row] => column(row, "format").map(Some),
+            rows => Err(damaged(format!("{table} has {} rows instead of one", rows.len()))),
+        }
+    }
+
+    /// Returns the state of the copy, or `None` if the schema has no copy.
+    pub(super) async fn state(&self) -> Result<Option<State>, Failure> {
+        let Some(format) = self.format().await? else { return Ok(None) };
         if format != FORMAT {
-            return Err(Failure::usage(format!(
-                "the copy has format {format}, but this version requires format {FORMAT}"
-            ))
-            .advise("use the version that wrote the copy, or create a new copy with a different --schema"));
+            return Err(migration::other_format(format));
         }
 
         let query = "SELECT *, extract(epoch FROM now() - caught_up_at)::float8 AS age FROM publisher_state";
@@ -302,7 +308,7 @@ impl Database {
         if self.value("SELECT to_regnamespace($1) IS NULL", &[&schema.to_string()]).await? {
             self.run(&format!("CREATE SCHEMA {schema}")).await?;
         }
-        self.run(include_str!("schema.sql")).await?;
+        self.run(SCHEMA).await?;
         self.run(include_str!("comments.sql")).await?;
         if !allow_subscribers {
             self.check_no_subscriber().await?;

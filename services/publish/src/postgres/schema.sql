@@ -1,6 +1,7 @@
 -- The SQL copy of the books: its tables, indexes and views. `comments.sql` describes each relation and column.
 --
--- The publisher runs both files in one transaction, with the search path set to its schema.
+-- The publisher runs both files in one transaction, with the search path set to its schema. To migrate an older copy,
+-- it runs only the views' queries, which it finds between the line `CREATE VIEW name AS` and the next final semicolon.
 --
 -- Invariants
 -- * The rows of the books are only inserted. Whatever changes later, such as a transaction's state, is a view.

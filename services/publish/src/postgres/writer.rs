@@ -149,7 +149,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Connects, waits for the lock, and creates the copy if there is none.
+    /// Connects, waits for the lock, and creates or migrates the copy if necessary.
     async fn open(&mut self, servers: &Servers) -> Result<Session, Failure> {
         let (_, client) = servers.connect(Role::Primary).await?;
         let database = in_time(self.options, Database::open(client, &self.options.schema)).await?;
@@ -160,6 +160,7 @@ impl Writer<'_> {
         if !in_time(self.options, database.try_lock()).await? {
             self.stand_by(&database).await?;
         }
+        in_time(self.options, database.migrate()).await?;
         let position = match in_time(self.options, database.state()).await? {
             Some(state) => {
                 state.check_ledger(self.ledger)?;
