@@ -7,8 +7,8 @@ set -euo pipefail
 # shellcheck source=tests/prepare.sh
 . "$(dirname "$(realpath "$0")")/../prepare.sh"
 
-# The commit of the newest release. Until a release exists, it is a commit from shortly before 0.1.0.
-BASELINE=c6110dc640f80f40601a369ea61b9e162fc6abd6
+# The first commit that counts as released. Never move it: every later build must upgrade from it and roll back to it.
+BASELINE=a9a6b231dc28a7cfa327c2a284df9eb099e28391
 baseline_tree=$CARGO_TARGET_DIR/upgrade-baseline/$BASELINE
 
 # Builds the baseline's binaries in $baseline_tree/target/release.

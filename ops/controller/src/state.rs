@@ -98,3 +98,23 @@ pub(crate) struct EnrolledReplica {
     pub(crate) node_id: u64,
     pub(crate) enrolled_at_s: i64,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Running controllers have this text in their Secret, so it must never be edited.
+    const STORED_FORMAT_2: &str = r#"{
+        "format": 2, "phase": "founding", "cluster": "bank", "restore_source": null, "highest_node_id": 4,
+        "voters": {"bank-0": {"node_id": 1, "volume_id": 7, "is_scaled_away": false}},
+        "replicas": {"uid-1": {"node_id": 4, "enrolled_at_s": 9}}, "proven_revisions": ["r1"]
+    }"#;
+
+    #[test]
+    fn a_stored_state_of_format_2_is_read() {
+        let state = State::parse(STORED_FORMAT_2).unwrap();
+        assert_eq!(state.phase, Phase::Bootstrapping);
+        assert_eq!(state.voters["bank-0"].volume_id, 7);
+        assert_eq!(state.replicas["uid-1"].node_id, state.highest_node_id);
+    }
+}
