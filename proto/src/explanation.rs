@@ -24,8 +24,11 @@ pub fn explain_refusal(refusal: &StepRefusal) -> String {
         Some(item) if !item.is_empty() => format!(" in item `{item}`"),
         _ => String::new(),
     };
-    let time = format_time(refusal.timestamp - refusal.timestamp % NANOSECONDS_PER_SECOND);
-    format!("{reason} ({}{item} at {time})", refusal.cause)
+    let time = match refusal.timestamp {
+        0 => String::new(),
+        timestamp => format!(" at {}", format_time(timestamp - timestamp % NANOSECONDS_PER_SECOND)),
+    };
+    format!("{reason} ({}{item}{time})", refusal.cause)
 }
 
 /// Explains the refusal in a result with this status. With `attempt_already_refused`, the sentence says that the
@@ -137,6 +140,12 @@ mod tests {
 
         let already_over = StepRefusal { breach: breach(100, 120, 120), ..refusal(Status::AboveMaxDebits) };
         assert!(explain_refusal(&already_over).contains("stood at 120, already above the limit of 100"));
+    }
+
+    #[test]
+    fn a_refusal_without_a_time_is_not_dated_1970() {
+        let converted = StepRefusal { timestamp: 0, ..refusal(Status::DebitAccountFrozen) };
+        assert!(explain_refusal(&converted).ends_with("(debit_account_frozen)"));
     }
 
     #[test]

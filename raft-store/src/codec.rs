@@ -51,7 +51,8 @@ pub fn corrupt(family: Family, key: &[u8], what: &str) -> StoreError {
     StoreError::DamagedState(describe(family, key, what))
 }
 
-fn describe(family: Family, key: &[u8], what: &str) -> String {
+/// Returns a sentence that names a value by its key, and continues with `what`.
+pub fn describe(family: Family, key: &[u8], what: &str) -> String {
     let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("the value under {}/{key} {what}", family.name())
 }

@@ -228,7 +228,7 @@ pub fn get_checksummed(engine: &dyn Engine, family: Family, key: &[u8]) -> Resul
 }
 
 /// A key that sorts after every stored key.
-pub(crate) const AFTER_ALL_KEYS: &[u8] = &[0xff; 40];
+pub const AFTER_ALL_KEYS: &[u8] = &[0xff; 40];
 
 /// What was read and verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

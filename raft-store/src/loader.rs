@@ -35,8 +35,9 @@ pub(crate) fn check_restore_finished(vfs: &dyn Vfs, data_dir: &Path) -> Result<(
     if !vfs.exists(&data_dir.join(UNFINISHED_RESTORE_FILE)) {
         return Ok(());
     }
-    let reason = "a restore was interrupted; run the same `jangbu backup restore` command again to finish it".into();
-    Err(StoreError::Refused { path: data_dir.to_owned(), reason })
+    let reason = "a restore was interrupted; to finish it, run the same `jangbu backup restore` or `jangbu upgrade \
+                  convert` command again";
+    Err(StoreError::Refused { path: data_dir.to_owned(), reason: reason.into() })
 }
 
 /// A locked data directory whose log is open, and whose state has yet to be loaded.

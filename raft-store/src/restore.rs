@@ -9,7 +9,7 @@
 //!    only member, add an audit record and suspend writes.
 //!
 //! A restore runs the same code that a replica uses to receive a snapshot and apply log entries. An interrupted restore
-//! can be resumed.
+//! can be resumed. Instead of step 1, the caller can write the state itself ([`Restoring::with_state`]).
 //!
 //! Invariants
 //! * A node refuses to start while the directory contains the file [`crate::UNFINISHED_RESTORE_FILE`].
@@ -27,6 +27,7 @@ use std::{
 
 use bytes::Bytes;
 use jangbu_control::{NOTE_DONE, VERSION_WITH_ADMIN};
+use jangbu_ledger::{Digest, StepKey, StepRecord, StepRefusal};
 use jangbu_proto::{
     Malformed,
     batch::{self, Batch, Kind},
@@ -50,7 +51,9 @@ use prost::Message as _;
 
 use crate::{
     Identity, Keys, LogConfig, StateConfig, Store, StoreConfig, StoreEnv, StoreError, StoreLoader,
+    engine::Engine,
     export_reader::ExportReader,
+    group_directory::GroupDirectory,
     loader::Opener,
     snapshot::receive::{Incoming, OfferResponse, ReceiveError},
     state::StateMark,
@@ -84,6 +87,14 @@ pub struct AuditNote {
     pub time: u64,
 }
 
+/// The results of an applied entry.
+pub struct EntryResults {
+    /// The encoded replies to the entry's requests, or the audit record of its administrative command.
+    pub replies: Bytes,
+    /// The refusals of steps that the entry has stored.
+    pub step_refusals: Vec<(StepKey, StepRefusal)>,
+}
+
 /// A restore in progress.
 pub struct Restoring {
     store: Store,
@@ -103,20 +114,7 @@ impl Restoring {
         new_ids: ([u8; 16], [u8; 16]),
         snapshot: &[u8],
     ) -> Result<Restoring, RestoreError> {
-        let (cluster_id, new_incarnation) = new_ids;
-        let config = StoreConfig {
-            node_id,
-            data_dir: dir.to_owned(),
-            new_incarnation,
-            new_keys: Keys::random(),
-            group: GROUP,
-            log: LogConfig::default(),
-            state: StateConfig::default(),
-        };
-        let store = StoreLoader::open_as(Opener::Restore, config, StoreEnv::production()).await?.load().await?;
-        if store.directory.identity().cluster_id.is_none() {
-            store.directory.join(cluster_id)?;
-        }
+        let store = open_directory(dir, node_id, new_ids).await?.load().await?;
 
         // The manifest gets the new cluster's id, because a snapshot of another cluster would be refused.
         let mut manifest = Manifest::parse(snapshot)?;
@@ -135,6 +133,28 @@ impl Restoring {
         let mut restoring = Restoring { store, incoming, last: None };
         restoring.last = restoring.store.state.applied_state().await?.0;
         Ok(restoring)
+    }
+
+    /// Begins a restore in an empty directory, from a state that `write_state` writes into an empty engine and flushes.
+    /// Fails unless the digest that is recomputed from all records of that state is the one in its header.
+    pub async fn with_state(
+        dir: &Path,
+        node_id: u64,
+        new_ids: ([u8; 16], [u8; 16]),
+        write_state: impl FnOnce(&dyn Engine) -> Result<(), StoreError>,
+    ) -> Result<Restoring, RestoreError> {
+        let loader = open_directory(dir, node_id, new_ids).await?;
+        let env = StoreEnv::production();
+        let group = GroupDirectory::new(env.state_vfs, env.engines, dir.join(format!("group-{GROUP}")));
+        write_state(&*group.engines.open(&group.state(0))?)?;
+
+        let mut store = loader.load().await?;
+        let report = store.reader.verify(None).await?.expect("no index was asked for, so none can have been passed");
+        if report.digest_recount != report.at.digest {
+            return Err(Malformed::new("state", "doesn't match its digest").into());
+        }
+        let last = store.state.applied_state().await?.0;
+        Ok(Restoring { store, incoming: None, last })
     }
 
     pub fn identity(&self) -> Identity {
@@ -164,6 +184,11 @@ impl Restoring {
     /// The log index, time and digest of the state.
     pub fn mark(&self) -> StateMark {
         self.store.reader.mark()
+    }
+
+    /// Returns the two sums of which the digest in [`Self::mark`] is the hash.
+    pub fn digest(&self) -> Digest {
+        self.store.reader.head().digest
     }
 
     pub fn last(&self) -> Option<LogId> {
@@ -198,33 +223,37 @@ impl Restoring {
         }))
     }
 
-    /// Applies the next entry; durable after [`Self::persist`].
-    pub async fn apply(&mut self, entry: &[u8]) -> Result<(), RestoreError> {
-        let entry = self.next(entry)?;
+    /// Applies the next entry in memory. It reaches the disk only by [`Self::flush_if_due`] or [`Self::persist`].
+    pub async fn apply(&mut self, entry: Entry) -> Result<EntryResults, RestoreError> {
+        self.check_next(entry.log_id)?;
         self.last = Some(entry.log_id);
-        self.store.state.apply_alone(entry).await?;
-        Ok(())
+        let earlier_count = self.store.state.shared.read().books.recent_steps().len();
+        let applied = self.store.state.apply_in_memory(entry).await?;
+
+        let mut step_refusals = Vec::new();
+        for step in &self.store.state.shared.read().books.recent_steps()[earlier_count..] {
+            if let StepRecord::Refused(refusal) = &step.record {
+                step_refusals.push((step.key.clone(), refusal.clone()));
+            }
+        }
+        Ok(EntryResults { replies: applied.replies, step_refusals })
     }
 
-    /// Applies the next entry in memory only, to verify the digest behind it.
-    pub async fn apply_in_memory(&mut self, entry: &[u8]) -> Result<(), RestoreError> {
-        let entry = self.next(entry)?;
-        self.last = Some(entry.log_id);
-        self.store.state.apply_in_memory(entry).await?;
-        Ok(())
+    /// Starts writing the applied entries to disk, if they take too much memory.
+    pub async fn flush_if_due(&mut self) -> Result<(), RestoreError> {
+        Ok(self.store.state.flush_if_due_or_fail().await?)
     }
 
-    fn next(&self, entry: &[u8]) -> Result<Entry, RestoreError> {
-        let entry = decode_entry(Bytes::copy_from_slice(entry))?;
+    fn check_next(&self, next: LogId) -> Result<(), Malformed> {
         let follows = match self.last {
-            None => entry.log_id.index == 0,
-            Some(last) => entry.log_id.index == last.index + 1 && entry.log_id.leader_id >= last.leader_id,
+            None => next.index == 0,
+            Some(last) => next.index == last.index + 1 && next.leader_id >= last.leader_id,
         };
         if !follows {
             let before = self.last.map_or_else(|| "nothing".to_owned(), |last| last.to_string());
-            return Err(Malformed::new("entry", format!("{} can't follow {before}", entry.log_id)).into());
+            return Err(Malformed::new("entry", format!("{next} can't follow {before}")));
         }
-        Ok(entry)
+        Ok(())
     }
 
     /// Makes what was applied durable, and takes a snapshot of it for new members.
@@ -244,6 +273,25 @@ impl Restoring {
         log.close().await?;
         Ok(())
     }
+}
+
+/// Locks the directory of a restore, and opens its log. A new directory gets the cluster id and the incarnation.
+async fn open_directory(dir: &Path, node_id: u64, new_ids: ([u8; 16], [u8; 16])) -> Result<StoreLoader, StoreError> {
+    let (cluster_id, new_incarnation) = new_ids;
+    let config = StoreConfig {
+        node_id,
+        data_dir: dir.to_owned(),
+        new_incarnation,
+        new_keys: Keys::random(),
+        group: GROUP,
+        log: LogConfig::default(),
+        state: StateConfig::default(),
+    };
+    let loader = StoreLoader::open_as(Opener::Restore, config, StoreEnv::production()).await?;
+    if loader.directory.identity().cluster_id.is_none() {
+        loader.directory.join(cluster_id)?;
+    }
+    Ok(loader)
 }
 
 /// Appends to a log, in a new term, the first entries of a new cluster: a membership of this node alone, an audit

@@ -348,7 +348,7 @@ impl StateMachine {
         io::Error::other(self.fatal.raise(error))
     }
 
-    /// Applies one entry without openraft, for restores, tests and measurements.
+    /// Applies one entry without openraft, for tests and measurements.
     pub async fn apply_alone(&mut self, entry: Entry) -> io::Result<AppliedEntry> {
         let applied = self.apply_or_fail(entry).await?;
         self.flush_if_due_or_fail().await?;
@@ -391,7 +391,7 @@ impl StateMachine {
         self.apply_entry(entry).await.map_err(|error| self.fail(error))
     }
 
-    async fn flush_if_due_or_fail(&mut self) -> io::Result<()> {
+    pub(crate) async fn flush_if_due_or_fail(&mut self) -> io::Result<()> {
         self.flushes.start_if_due(&self.config).await.map_err(|error| self.fail(error))
     }
 }

@@ -222,7 +222,7 @@ async fn a_backup_under_load_restores_to_its_end_an_index_or_a_time() {
         assert_eq!(told["digest"], hex(&moment.digest), "as of entry {index}: {told}");
         assert_eq!(told["log_index"], moment.applied_index);
         assert_eq!(told["events_count"], moment.events_count);
-        let last = told["proven_at"].as_array().and_then(|all| all.last()?.as_u64());
+        let last = told["verified_at"].as_array().and_then(|all| all.last()?.as_u64());
         assert!(last >= Some(moment.applied_index), "a digest from there on was compared: {told}");
         fs::remove_dir_all(&into).expect("it was made");
 
@@ -373,7 +373,7 @@ async fn missing_damaged_or_truncated_objects_are_reported_and_not_restored() {
     assert!(!is_complete_restore(&into), "no node may start with it");
     restore_but_for_the_last_step(&location, &into, &["--key-file", &key]);
     let told = json_standalone(&arguments);
-    assert_ne!(told["proven_at"], Value::Array(vec![]), "{told}");
+    assert_ne!(told["verified_at"], Value::Array(vec![]), "{told}");
     let (_, refused) = exits_standalone(CONFLICT, &arguments);
     assert!(refused.contains("isn't empty"), "{refused}");
 
@@ -1028,7 +1028,7 @@ async fn a_continued_restore_reports_only_what_it_compared_and_stays_within_the_
     let moment = ["--index", &index.to_string()];
     restore_but_for_the_last_step(&location, &into, &moment);
     let continued = restore_but_for_the_last_step(&location, &into, &moment);
-    let compared = continued["proven_at"].as_array().and_then(|all| all.first()?.as_u64());
+    let compared = continued["verified_at"].as_array().and_then(|all| all.first()?.as_u64());
     assert!(compared >= Some(index), "{continued}");
 
     fs::remove_dir_all(bank.location.join("log")).expect("it is there");

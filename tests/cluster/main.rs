@@ -40,7 +40,7 @@
 //!     balances               balances as of a time are exact while writes go on
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     transactions           a step is booked once and reported truly, also after a crash and in a failover
-//!     older_version          files that an older binary wrote are read as before
+//!     older_version          the services continue from an older binary's files
 //!     recover                a recovery keeps the most recent history, and the old nodes stop when they come back
 //!     suspension             a suspended write is never booked, and a suspended identity can do nothing
 //!     skip_entry             requests that stop every node are skipped on all, and never executed

@@ -11,6 +11,7 @@
 //!     history       what those clients sent, and what was answered
 //!     checker       checks a history against every replica
 //!     damage        disk faults
+//!     fixture       the archives that older versions wrote
 //!     relay         cuts or delays the connections to a node
 //!     s3            object storage on loopback, with network faults
 //!     wait          named conditions under a deadline
@@ -34,6 +35,7 @@ mod checker;
 mod cluster;
 pub mod damage;
 mod failover;
+pub mod fixture;
 mod history;
 mod node;
 mod node_client;

@@ -49,6 +49,11 @@ impl Books {
         self.recent_indexes().rev().find_map(|indexes| indexes.steps.find(key, hash))
     }
 
+    /// Returns the decisions about steps that the next seal would hand over, in log order.
+    pub fn recent_steps(&self) -> &[StepEntry] {
+        self.recent.indexes.steps.entries()
+    }
+
     /// Returns how many refusals of steps the next seal would hand over.
     pub fn recent_step_refusals_count(&self) -> usize {
         self.recent.indexes.steps.refusals_count()

@@ -77,7 +77,8 @@ pub struct StepRefusal {
     pub attempt: u32,
     pub fingerprint: Fingerprint,
     pub cause: StepStatus,
-    /// The log time at which the attempt was refused, in nanoseconds since the Unix epoch.
+    /// The log time at which the attempt was refused, in nanoseconds since the Unix epoch. It is 0 if the refusal was
+    /// converted from a storage format that didn't record the time.
     pub timestamp: u64,
     /// The member because of which a group was refused, from 0. An outcome counts the members in the order of its
     /// request. A stored refusal counts them in the order of their keys, because a retry may order them otherwise.

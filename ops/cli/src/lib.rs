@@ -7,7 +7,7 @@
 //!     cluster_admin   cluster · member · node · leader · upgrade · quota
 //!     security        cert · token · suspend · audit
 //!     monitoring      verify · inspect · support_bundle
-//!     recovery        backup · recover · skip_entry
+//!     recovery        backup · recover · skip_entry · convert
 //!     common          what the commands share
 //! ```
 //!

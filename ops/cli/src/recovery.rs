@@ -1,6 +1,10 @@
-//! The commands for backup and recovery: from lost data, a lost majority, or a log entry that crashes every node.
+//! The commands for backup and recovery: from lost data, a lost majority, or a log entry that crashes every node. The
+//! conversion of an old data directory is here too, because it works like a restore.
 
 pub mod backup;
+pub mod convert;
+pub mod new_node;
+mod old_formats;
 pub mod recover;
 pub mod skip_entry;
 

@@ -48,10 +48,11 @@ use crate::{
 };
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
-/// The format of the whole directory. It is raised with the format of the log or the state, so that an older directory
-/// is refused before they are read. It is also raised when a rule changes, because an older log would be replayed with
-/// other results.
+/// The format of the whole directory. It is raised with the format of the log or the state, so that a directory of
+/// another format is refused before they are read. A new format needs a migration and a fixture (`tests/fixtures`).
 const FORMAT_VERSION: u32 = 11;
+/// The oldest format that `jangbu upgrade convert` reads.
+pub const CONVERTIBLE_FORMAT_MIN: u32 = 5;
 /// The length of the identity file of an active directory without predecessors.
 const BYTES_MIN: usize = 68;
 /// The number of zeros between the status and the cluster id.
@@ -328,11 +329,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<IdentityFile, StoreError> {
     }
     let version = rest.get_u32_le();
     if version != FORMAT_VERSION {
-        let reason = format!(
-            "this data directory has format {version}, but this binary reads only format {FORMAT_VERSION}. Run the \
-             binary that wrote it, and don't change or remove the directory"
-        );
-        return Err(refused(path, reason));
+        return Err(refused(path, other_format_message(path.parent().unwrap_or(path), version)));
     }
 
     if bytes.len() < BYTES_MIN {
@@ -342,6 +339,20 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<IdentityFile, StoreError> {
         Some(file) => Ok(file),
         None => damaged("the status is unknown, or the length is wrong"),
     }
+}
+
+/// Returns the reason why a directory of another format is refused, and what the operator should do.
+fn other_format_message(dir: &Path, version: u32) -> String {
+    let advice = if (CONVERTIBLE_FORMAT_MIN..FORMAT_VERSION).contains(&version) {
+        format!(
+            "Convert it as described in docs/operating/upgrade.md: jangbu upgrade convert {} --into NEW_DIR --node-id \
+             NEW_ID --peer-address HOST:PORT --client-address HOST:PORT",
+            dir.display()
+        )
+    } else {
+        "Run the binary that wrote it, and don't change or remove the directory".to_owned()
+    };
+    format!("this data directory has format {version}, but this binary reads only format {FORMAT_VERSION}. {advice}")
 }
 
 /// Decodes the fields between the version and the checksum.
@@ -443,7 +454,9 @@ mod tests {
         bytes.truncate(BYTES_MIN - 12);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         replace_file(&StdVfs, &dir.path().join("identity"), &bytes).unwrap();
-        assert!(open(dir.path(), 7).err().unwrap().to_string().contains("has format 1, but this binary reads only"));
+        let error = open(dir.path(), 7).err().unwrap().to_string();
+        assert!(error.contains("has format 1, but this binary reads only"), "{error}");
+        assert!(error.contains("Run the binary that wrote it"), "{error}");
     }
 
     #[test]

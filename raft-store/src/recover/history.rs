@@ -41,11 +41,7 @@ pub struct History {
 
 impl History {
     /// Creates the history of a flushed state and the log `entries` that follow it. Returns `None` if both are empty.
-    pub(crate) fn new(
-        state: &StateHeader,
-        entries: &[Entry],
-        committed: Option<LogId>,
-    ) -> Result<Option<History>, Malformed> {
+    pub fn new(state: &StateHeader, entries: &[Entry], committed: Option<LogId>) -> Result<Option<History>, Malformed> {
         let (base, entries) = match (state.applied, entries) {
             (Some(log_id), _) => {
                 let membership = Arc::new(state.membership.clone());

@@ -2,12 +2,16 @@
 //!
 //! Binaries are upgraded one node at a time. Until the cluster's version is raised, log entries and snapshots stay in
 //! the old format, and the old binary can be used again.
+//!
+//! Not here: `upgrade convert` (`recovery/convert.rs`).
 
 use clap::Subcommand;
 use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{failure::Failure, output};
 use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
 use serde::Serialize;
+
+use crate::recovery::convert;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -21,6 +25,8 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Convert the data directories of a stopped cluster from an old format, into the first node of a new cluster.
+    Convert(convert::Arguments),
 }
 
 #[derive(Serialize)]
@@ -81,6 +87,7 @@ impl Command {
         let dry_run = match self {
             Command::Status => true,
             Command::Finalize { dry_run } => dry_run,
+            Command::Convert(arguments) => return arguments.run(global).await,
         };
         let (leader, _) = nodes::leader(global).await?;
         let upgrade = Upgrade::new(leader.finalize_upgrade(dry_run).await?, dry_run);

@@ -46,9 +46,9 @@ use jangbu_raft_store::{StoreError, export_reader::ExportReader};
 use serde::Serialize;
 
 use self::state_copy::StateCopy;
-use crate::recovery::backup::{
-    LocationArguments, megabytes,
-    restore::{Moment, sync_directory},
+use crate::recovery::{
+    backup::{LocationArguments, megabytes, restore::Moment},
+    new_node::sync_directory,
 };
 
 #[derive(Debug, Args)]

@@ -103,6 +103,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("backup prune NOWHERE --keep 2", "NOWHERE"),
     ("recover NOWHERE --no-backup", "NOWHERE"),
     ("skip-entry NOWHERE", "NOWHERE"),
+    ("upgrade convert NOWHERE --into NOWHERE/2 --node-id 4 --peer-address a:1 --client-address a:2", "NOWHERE"),
     ("transaction pay a --ledger 1 --file NOWHERE", "NOWHERE"),
     ("import NOWHERE --format csv", "NOWHERE"),
     ("migrate assess NOWHERE", "NOWHERE"),

@@ -84,7 +84,7 @@ function refused(transaction) {
   return html`<p><strong>${reason(cause)}</strong></p>
     ${limit ? html`<p class="breach">${breach(transaction)}</p>` : nothing}
     ${facts([
-      [t("time"), dateTime(milliseconds(timestamp))],
+      [t("time"), timestamp === "0" ? nothing : dateTime(milliseconds(timestamp))],
       [t("account"), accountId && accountLink(accountId, reference)],
       [t("item"), item],
       [t("attempt"), attempt],

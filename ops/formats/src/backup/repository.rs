@@ -28,6 +28,10 @@ use crate::failure::{Failure, Kind};
 const MARKER: &str = "jangbu-backup";
 const FORMAT: u32 = 8;
 
+/// The formats that can be read, but not continued. They have the same objects, with older snapshots and entries in
+/// them (`ops/cli/src/recovery/old_formats.rs`).
+const OLD_FORMATS: [u32; 3] = [5, 6, 7];
+
 /// How often a storage call is tried, so that a short outage doesn't end a backup of hours. The S3 client also retries
 /// within each attempt.
 const ATTEMPTS_MAX: u32 = 4;
@@ -57,7 +61,7 @@ impl Location {
         Ok(Location(Repository::over(Storage::at(location)?, key, location)))
     }
 
-    /// Reads the marker, and returns the repository, or `None` if there is no marker. Refuses another format,
+    /// Reads the marker, and returns the repository, or `None` if there is no marker. Refuses an unknown format,
     /// and a key other than the repository's.
     pub async fn open(&self) -> Result<Option<Repository>, Failure> {
         let Location(unopened) = self;
@@ -67,7 +71,7 @@ impl Location {
             serde_json::from_slice(&payload).map_err(|error| unopened.damaged(MARKER, &error.to_string()))?;
 
         let location = &unopened.location;
-        if marker.format != FORMAT {
+        if marker.format != FORMAT && !OLD_FORMATS.contains(&marker.format) {
             let why = format!(
                 "{location} contains backups in format {}, but this binary reads format {FORMAT}",
                 marker.format
@@ -76,7 +80,7 @@ impl Location {
                 .advise("use the version of jangbu that wrote them; for new backups, use another location"));
         }
         self.check_key(&marker)?;
-        Ok(Some(self.of_cluster(marker.cluster_id)))
+        Ok(Some(Repository { format: marker.format, ..self.of_cluster(marker.cluster_id) }))
     }
 
     /// Fails unless the given key is the one that the marker names, or neither has a key. An empty fingerprint means
@@ -179,6 +183,8 @@ pub struct Repository {
     location: String,
     /// The cluster's id from the marker, in hexadecimal.
     cluster_id: String,
+    /// The format from the marker.
+    format: u32,
     backoff_base: Duration,
 }
 
@@ -189,6 +195,7 @@ impl Repository {
             key,
             location: location.to_owned(),
             cluster_id: String::new(),
+            format: FORMAT,
             backoff_base: BACKOFF_BASE,
         }
     }
@@ -215,6 +222,10 @@ impl Repository {
     /// Returns the id of the cluster whose backups these are, in hexadecimal.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
+    }
+
+    pub fn format(&self) -> u32 {
+        self.format
     }
 
     /// Fails unless these are the backups of that cluster.

@@ -19,6 +19,8 @@ use jangbu_program::{
 use jangbu_raft_store::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
+use crate::recovery::old_formats;
+
 const FORMAT: u32 = 2;
 
 /// How much of a file one object holds: what an interruption costs at most, and what memory holds of a file.
@@ -27,7 +29,7 @@ pub const PIECE_BYTES: u64 = 8 << 20;
 /// A full backup: a snapshot with its manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FullBackup {
-    format: u32,
+    pub format: u32,
     pub last: LogId,
     /// The log time of the state.
     pub timestamp: u64,
@@ -102,7 +104,7 @@ impl FullBackup {
     fn decode(repository: &Repository, name: &str, record: &[u8]) -> Result<FullBackup, Failure> {
         let full: FullBackup =
             serde_json::from_slice(record).map_err(|error| repository.damaged(name, &error.to_string()))?;
-        if full.format != FORMAT {
+        if full.format != FORMAT && full.format != old_formats::backup::RECORD_FORMAT {
             let message =
                 format!("{name} has backup format {}, but this binary reads only format {FORMAT}", full.format);
             return Err(Failure::general(message).advise("use the version of jangbu that wrote the backup"));

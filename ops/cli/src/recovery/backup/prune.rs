@@ -153,7 +153,7 @@ async fn read_files(repository: &Repository, fulls: &[FullBackup]) -> Result<(),
     let files = verify::files_of(fulls)?;
     let bar = progress::bar("verifying the retained backups", files.len() as u64);
     for (xxh3_128, bytes) in files {
-        verify::read_file(repository, &xxh3_128, bytes).await?;
+        verify::read_file(repository, &xxh3_128, bytes, std::io::sink()).await?;
         bar.inc(1);
     }
     bar.finish_and_clear();

@@ -12,31 +12,30 @@
 //! * No node starts with the directory until the restore is complete.
 //! * The cluster has a new id, and its audit trail records what it was restored from.
 //!
-//! Not here: how snapshot and entries become a state (`raft_store::restore`).
+//! Not here: how snapshot and entries become a state (`raft_store::restore`), and how a backup of an old format is
+//! converted (`old_formats.rs`).
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::Instant,
 };
 
 use bytes::Bytes;
 use clap::Args;
-use jangbu_cluster::{connection::GlobalOptions, private_directory};
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::backup::{
     repository::Repository,
     segment::{Segment, Span, StateMark},
 };
 use jangbu_program::{
-    clock::now_ns,
-    failure::{Failure, IoContext as _, Kind},
+    failure::{Failure, Kind},
     interruption, output, progress, text,
 };
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
-    Identity, LogId, StoreError, UNFINISHED_RESTORE_FILE,
-    restore::{AuditNote, RestoreError, Restoring},
-    vfs::{StdVfs, create_dir_durable, replace_file},
+    Identity, LogId, StoreError,
+    restore::{RestoreError, Restoring},
+    type_config::decode_entry,
 };
 use serde::Serialize;
 
@@ -45,9 +44,10 @@ use super::{
     catalog::{Catalog, FullBackup, PIECE_BYTES},
     verify,
 };
-use crate::{
-    monitoring::inspect,
-    recovery::{Divergence, next_steps},
+use crate::recovery::{
+    Divergence,
+    new_node::{self, NewNode, check_node_id},
+    old_formats::{self, replay::Replay, workspace::Workspace},
 };
 
 /// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in
@@ -58,22 +58,8 @@ const SEGMENTS_AHEAD_MAX: usize = 16;
 pub struct Arguments {
     #[command(flatten)]
     pub location: LocationArguments,
-    /// The node's data_dir. It must be empty or not yet exist, and may be a mount point. If it exists, run the
-    /// command as its owner.
-    #[arg(long, value_name = "DIR")]
-    pub into: PathBuf,
-    /// The id of the new node. Ids are never reused, so it must be higher than any id that the old cluster used.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    pub node_id: u64,
-    /// The peer address at which other nodes will reach the node (host:port).
-    #[arg(long, value_name = "ADDRESS", value_parser = address)]
-    pub peer_address: String,
-    /// The client address at which clients will reach the node (host:port).
-    #[arg(long, value_name = "ADDRESS", value_parser = address)]
-    pub client_address: String,
-    /// The name of the node's data centre.
-    #[arg(long, value_name = "NAME", default_value = "")]
-    pub data_center: String,
+    #[command(flatten)]
+    pub node: NewNode,
     /// Restore up to this log entry. Default: everything in the backup.
     #[arg(long, value_name = "INDEX", conflicts_with = "time")]
     pub index: Option<u64>,
@@ -117,7 +103,6 @@ pub struct Restored {
     pub events_count: u64,
     /// The indexes at which the digest was compared with a recorded one: the last up to `log_index`, and the first
     /// after it.
-    #[serde(rename = "proven_at")]
     pub verified_at: Vec<u64>,
     pub seconds: f64,
 }
@@ -139,25 +124,14 @@ impl Restored {
     }
 }
 
-fn address(text: &str) -> Result<String, &'static str> {
-    let is_valid = |(host, port): (&str, &str)| !host.is_empty() && port.parse().is_ok_and(|port: u16| port > 0);
-    if text.rsplit_once(':').is_some_and(is_valid) { Ok(text.to_owned()) } else { Err("expected host:port") }
-}
-
 impl Arguments {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let moment = Moment::of(self.index, self.time);
-        let node = NodeInfo {
-            peer_address: self.peer_address,
-            client_address: self.client_address,
-            data_center: self.data_center,
-            ..NodeInfo::default()
-        };
-        inspect::check_owner(&self.into)?;
-        check_target(&self.into)?;
-        interruption::progress(format!("restored so far: {}", self.into.display()));
+        let NewNode { into, node_id, .. } = &self.node;
+        self.node.check_directory()?;
+        interruption::progress(format!("restored so far: {}", into.display()));
         let repository = self.location.existing(global).await?;
-        let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
+        let restored = restore(&repository, moment, into, *node_id, self.node.info()).await?;
         output::show(global.output, &restored, text_of)
     }
 }
@@ -173,13 +147,7 @@ fn text_of(restored: &Restored) -> String {
         ("verified", restored.proof()),
         ("took", format!("{:.1} s", restored.seconds)),
     ]);
-    let node_id = restored.node_id;
-    let directory = restored.directory.display();
-    format!(
-        "{pairs}\n\nIn the node's configuration, set node_id = {node_id} and data_dir = \"{directory}\". Issue its \
-         certificates\nfrom a new peer CA.\n{}",
-        next_steps(node_id)
-    )
+    format!("{pairs}\n\n{}", new_node::instructions(restored.node_id, &restored.directory))
 }
 
 /// Creates the data directory of a new cluster's only node, with the state at `moment`.
@@ -208,7 +176,7 @@ pub async fn restore(
     let verified_at = restorer.verified_at;
     let events_count = restorer.events_count;
     drop(restorer.restoring);
-    mark_finished(into)?;
+    new_node::mark_finished(into)?;
     Ok(Restored {
         directory: into.to_owned(),
         node_id,
@@ -330,75 +298,15 @@ fn too_late(why: String) -> Failure {
     )
 }
 
-fn check_node_id(node_id: u64, used: u64) -> Result<(), Failure> {
-    if node_id > used {
-        return Ok(());
-    }
-    Err(Failure::usage(format!("node id {node_id} may have been used in the old cluster"))
-        .advise(format!("use an id above {used}, both here and in the node's configuration")))
-}
-
-/// Fails unless the directory doesn't exist, is empty, or holds an unfinished restore.
-fn check_target(directory: &Path) -> Result<(), Failure> {
-    if !directory.exists() || directory.join(UNFINISHED_RESTORE_FILE).exists() {
-        return Ok(());
-    }
-    let listing = || directory.display().to_string();
-    for entry in fs::read_dir(directory).during(listing)? {
-        // A new file system has `lost+found`, and a crash can leave the mark under its temporary name.
-        let path = entry.during(listing)?.path();
-        if !path.ends_with("lost+found") && path.file_stem() != Some(UNFINISHED_RESTORE_FILE.as_ref()) {
-            return Err(Failure::new(
-                Kind::Conflict,
-                format!("{} already exists and isn't empty", directory.display()),
-            )
-            .advise("specify another directory: existing files are never overwritten"));
-        }
-    }
-    Ok(())
-}
-
-/// Marks the directory as an unfinished restore of this full backup, or accepts one with the same source. The store
-/// can't tell: it takes any state at a later index for a continuation of the snapshot.
-fn claim_directory(directory: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
-    // `DIR/.` can't be created.
-    let directory = directory.components().as_path();
-    let parent = directory.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
-    private_directory::create(directory)?;
-    sync_directory(parent)?;
-    check_target(directory)?;
-
-    let mark = directory.join(UNFINISHED_RESTORE_FILE);
-    let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
-    if !mark.exists() {
-        return replace_file(&StdVfs, &mark, format!("{source}\n").as_bytes()).during(|| mark.display().to_string());
-    }
-    let recorded = fs::read_to_string(&mark).during(|| mark.display().to_string())?;
-    let recorded = recorded.trim_end();
-    if recorded == source {
-        return Ok(());
-    }
-    let message = format!("{} was restored from {recorded}, not from {source}", directory.display());
-    Err(Failure::new(Kind::Conflict, message).advise("empty it to start again"))
-}
-
-/// Lets a node start with the restored directory. Durable when it returns.
-fn mark_finished(directory: &Path) -> Result<(), Failure> {
-    let mark = directory.join(UNFINISHED_RESTORE_FILE);
-    fs::remove_file(&mark).during(|| mark.display().to_string())?;
-    sync_directory(directory)
-}
-
-pub fn sync_directory(directory: &Path) -> Result<(), Failure> {
-    fs::File::open(directory).and_then(|opened| opened.sync_all()).during(|| directory.display().to_string())
-}
-
 /// A restore in progress.
 struct Restorer<'a> {
     repository: &'a Repository,
     plan: &'a Plan,
     restoring: Restoring,
+    /// What applies the entries of a backup of an old format.
+    replay: Option<Replay>,
+    /// The lock on the directory into which a backup of an old format is converted.
+    _workspace: Option<Workspace>,
     work: &'a Path,
     verified_at: Vec<u64>,
     /// The number of events in the restored state, without the entries that are applied only to verify it.
@@ -413,11 +321,23 @@ impl Restorer<'_> {
         work: &'a Path,
         node_id: u64,
     ) -> Result<Restorer<'a>, Failure> {
-        claim_directory(work, repository, &plan.full)?;
-        let random_ids = (rand::random(), rand::random());
-        let opened = Restoring::open(work, node_id, random_ids, plan.full.manifest_bytes()).await;
-        let restoring = opened.map_err(|error| failed(work, error))?;
-        Ok(Restorer { repository, plan, restoring, work, verified_at: Vec::new(), events_count: 0 })
+        let full = &plan.full;
+        let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
+        let (restoring, replay, _workspace) = match old_formats::backup::format_of(repository, full) {
+            Some(format) => {
+                let workspace = Workspace::claim(work, &source)?;
+                let converting = old_formats::backup::convert(repository, full, format, &workspace, node_id);
+                let (restoring, replay) = converting.await?;
+                (restoring, Some(replay), Some(workspace))
+            }
+            None => {
+                new_node::claim_directory(work, &source)?;
+                let random_ids = (rand::random(), rand::random());
+                let opened = Restoring::open(work, node_id, random_ids, full.manifest_bytes()).await;
+                (opened.map_err(|error| failed(work, error))?, None, None)
+            }
+        };
+        Ok(Restorer { repository, plan, restoring, replay, _workspace, work, verified_at: Vec::new(), events_count: 0 })
     }
 
     /// Copies missing files, and opens the state. Fails if its digest isn't the snapshot's.
@@ -465,11 +385,10 @@ impl Restorer<'_> {
                 if persisted.is_none() && self.is_after_moment(*index, entry)? {
                     persisted = Some(self.persist().await?);
                 }
-                let applied = match persisted {
-                    None => self.restoring.apply(entry).await,
-                    Some(_) => self.restoring.apply_in_memory(entry).await,
-                };
-                applied.map_err(|error| self.invalid_entry(&segment, error))?;
+                self.apply(entry).await.map_err(|error| self.invalid_entry(&segment, error))?;
+                if persisted.is_none() {
+                    self.restoring.flush_if_due().await.map_err(|error| failed(self.work, error))?;
+                }
                 bar.set_position(*index);
             }
             self.compare(&segment)?;
@@ -487,6 +406,7 @@ impl Restorer<'_> {
             Some(persisted) => persisted,
             None => self.persist().await?,
         };
+        self.check_old_results(last.index)?;
         let restored_further = || {
             Failure::new(
                 Kind::Conflict,
@@ -505,6 +425,26 @@ impl Restorer<'_> {
             Moment::Time(time) if resumed_time > time => Err(restored_further()),
             _ => Ok((last, mark)),
         }
+    }
+
+    /// Applies an encoded entry in memory.
+    async fn apply(&mut self, entry: &Bytes) -> Result<(), RestoreError> {
+        let entry = decode_entry(entry.clone())?;
+        match &mut self.replay {
+            Some(replay) => replay.apply(&mut self.restoring, entry).await,
+            None => self.restoring.apply(entry).await.map(drop),
+        }
+    }
+
+    /// Fails if an entry up to `last_index` may have had another result in the old version that wrote it.
+    fn check_old_results(&self, last_index: u64) -> Result<(), Failure> {
+        let doubt = self.replay.as_ref().and_then(Replay::doubt);
+        let Some(doubt) = doubt.filter(|doubt| doubt.log_index <= last_index) else { return Ok(()) };
+        Err(Failure::new(Kind::Conflict, format!("{doubt}, and no recorded digest confirms it")).advise(format!(
+            "flush the log: restore this backup with the version that wrote it, and then run `jangbu upgrade convert` \
+             on the result. To discard that entry and all later ones instead, use --index {}",
+            doubt.log_index - 1
+        )))
     }
 
     fn is_after_moment(&self, index: u64, entry: &[u8]) -> Result<bool, Failure> {
@@ -529,7 +469,16 @@ impl Restorer<'_> {
     /// Compares the digest with the one that a node recorded at the end of the segment.
     fn compare(&mut self, segment: &Segment) -> Result<(), Failure> {
         let Some(recorded) = segment.mark.as_ref().filter(|mark| mark.log_index == self.index()) else { return Ok(()) };
-        let restored = mark_of(&self.restoring);
+        let mut restored = mark_of(&self.restoring);
+        if let Some(replay) = &mut self.replay {
+            restored.digest = text::hex(&replay.old_digest(&self.restoring));
+            if restored == *recorded {
+                replay.confirm();
+            } else if replay.doubt().is_some() {
+                // The entry in doubt explains the difference. It matters only if it isn't after the wanted moment.
+                return Ok(());
+            }
+        }
         if restored != *recorded {
             return Err(Failure::new(
                 Kind::Unhealthy,
@@ -564,18 +513,7 @@ impl Restorer<'_> {
     async fn create_cluster(&mut self, at: LogId, node: NodeInfo, detail: String) -> Result<Identity, Failure> {
         let identity = self.restoring.identity();
         check_node_id(identity.node_id, self.restoring.highest_node_id())?;
-        let record = AuditNote {
-            actor: crate::recovery::operator_name(),
-            action: jangbu_raft_store::control::NOTE_RESTORE.into(),
-            detail,
-            time: now_ns(),
-        };
-        let node = NodeInfo {
-            incarnation: identity.incarnation,
-            cluster_version_max: jangbu_raft_store::control::VERSION_MAX,
-            ..node
-        };
-        self.restoring.complete(at, node, &record).await.map_err(|error| failed(self.work, error))?;
+        new_node::create_cluster(&self.restoring, at, node, detail).await.map_err(|error| failed(self.work, error))?;
         // The report names only the last comparison up to the restored entry, and the first comparison after it.
         let before = self.verified_at.iter().rfind(|index| **index <= at.index).copied();
         let after = self.verified_at.iter().find(|index| **index > at.index).copied();
@@ -596,7 +534,7 @@ fn mark_of(restoring: &Restoring) -> StateMark {
 }
 
 /// Converts an error of the store's restore to a failure with advice.
-fn failed(work: &Path, error: RestoreError) -> Failure {
+pub(in crate::recovery) fn failed(work: &Path, error: RestoreError) -> Failure {
     match &error {
         RestoreError::Malformed(_) | RestoreError::Snapshot(_) => Failure::new(Kind::Unhealthy, error.to_string())
             .advise("nothing was restored. See \"A damaged backup\" in docs/operating/recovery.md"),

@@ -54,6 +54,7 @@ use super::{
     reporter::Reporter,
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource, is_snapshot_replaced},
 };
+use crate::recovery::old_formats;
 
 /// A segment is stored when it has this size, before `--interval` is over.
 const SEGMENT_BYTES: usize = 8 << 20;
@@ -373,10 +374,16 @@ fn objects_vanished(repository: &Repository) -> Failure {
     )
 }
 
-/// Returns the node that was read for the newest full backup.
+/// Returns the node that was read for the newest full backup. Fails if that backup has an old format.
 async fn previous_source_node(location: &Location) -> Result<Option<u64>, Failure> {
     let Some(repository) = location.open().await? else { return Ok(None) };
-    Ok(Catalog::read(&repository).await?.newest().map(|full| full.node_id))
+    let catalog = Catalog::read(&repository).await?;
+    let Some(newest) = catalog.newest() else { return Ok(None) };
+    if old_formats::backup::format_of(&repository, newest).is_some() {
+        let why = format!("{} contains backups of an old format, which can only be restored", repository.location());
+        return Err(Failure::new(Kind::Conflict, why).advise("use another location for new backups"));
+    }
+    Ok(Some(newest.node_id))
 }
 
 /// How often a full backup begins again because it has lost its snapshot with its token.

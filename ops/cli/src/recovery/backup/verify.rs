@@ -3,7 +3,10 @@
 //! Checks every object's checksum or authentication tag, every file's checksum, and that log entries are consecutive
 //! and of one history. Only a restore proves more (`test_restore.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Write},
+};
 
 use jangbu_cluster::connection::GlobalOptions;
 use jangbu_formats::backup::{
@@ -96,7 +99,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
     let bar = progress::bar("verifying", (files.len() + catalog.spans.len()) as u64);
     let mut bytes_read = 0;
     for (xxh3_128, bytes) in files {
-        match read_file(repository, &xxh3_128, bytes).await {
+        match read_file(repository, &xxh3_128, bytes, io::sink()).await {
             Ok(()) => bytes_read += bytes,
             Err(failure) => report.faults.push(failure.message),
         }
@@ -133,11 +136,18 @@ pub fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure
     Ok(files)
 }
 
-/// Reads a file's pieces, and compares its checksum.
-pub async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> Result<(), Failure> {
+/// Reads a file's pieces, writes them to `copy`, and compares the file's checksum.
+pub async fn read_file(
+    repository: &Repository,
+    xxh3_128: &str,
+    bytes: u64,
+    mut copy: impl Write,
+) -> Result<(), Failure> {
     let mut hasher = Xxh3::new();
     for (number, _) in pieces(bytes) {
-        hasher.update(&piece(repository, xxh3_128, bytes, number).await?);
+        let data = piece(repository, xxh3_128, bytes, number).await?;
+        hasher.update(&data);
+        copy.write_all(&data)?;
     }
     if text::hex(&hasher.digest128().to_be_bytes()) == xxh3_128 {
         return Ok(());
