@@ -46,10 +46,15 @@ impl Fixture {
         Fixture::formats().into_iter().map(Fixture::unpack)
     }
 
-    /// Unpacks an archive, and prints its format for the report of a failure.
+    /// Unpacks the main archive of a format.
     pub fn unpack(format: u32) -> Fixture {
-        println!("format {format}");
-        let archive = Fixture::archives_dir().join(format!("format-{format}.tar.gz"));
+        Fixture::unpack_named("format", format)
+    }
+
+    /// Unpacks `NAME-FORMAT.tar.gz`, and prints that name for the report of a failure.
+    pub fn unpack_named(name: &str, format: u32) -> Fixture {
+        println!("{name}-{format}");
+        let archive = Fixture::archives_dir().join(format!("{name}-{format}.tar.gz"));
         let directory = tempfile::tempdir_in(scratch_dir()).expect("there is room for tests");
         let status = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(directory.path()).status();
         assert!(status.expect("tar is installed").success());

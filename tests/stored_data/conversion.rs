@@ -1,4 +1,4 @@
-//! `jangbu upgrade convert` never changes the original, and refuses whatever could lose or alter a payment.
+//! A conversion never changes the original, and refuses whatever could lose or alter a payment.
 
 use std::{
     fs,
@@ -124,6 +124,20 @@ async fn an_unflushed_entry_whose_rules_have_changed_is_refused() {
         new.start_all();
         new.node_ended(NEW_NODE_ID, "it is unfinished").await.assert_gave_up_saying(&["was interrupted"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archived_entry_whose_rules_have_changed_is_restored_only_if_a_digest_confirms_it() {
+    // Two payments with several sources were refused. Today, the second refusal would name another account.
+    let old = Fixture::unpack_named("changed-rules", 9);
+    let refused = run_expecting(CONFLICT, &mut old.command(&format!("jangbu backup restore backup {NEW_NODE}")));
+    assert_says(&refused, "log entry 13 contains a step with several sources");
+    assert_says(&refused, "--index 12");
+
+    let cluster = old.start_new_node("jangbu backup restore backup --index 12", false).await;
+    let pay = "jangbu transaction pay same --ledger 5 --amount 500 --from-balance 1 --from-balance 3 --to 2 --code 1";
+    ask(SUCCESS, &cluster, "transaction pay funds --ledger 5 --amount 500 --from 2 --to 1 --code 1");
+    assert_says(&old.ask(CONFLICT, &cluster, pay), "sources_insufficient");
 }
 
 /// Starts a cluster that won't flush its state, with the accounts 1 to 3 in ledger 1.
