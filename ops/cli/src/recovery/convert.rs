@@ -1,4 +1,4 @@
-//! `jangbu upgrade convert`: creates the data directory of a new cluster's first node from directories of an old format.
+//! `jangbu upgrade convert`: creates a new cluster's first node from data directories of an old format.
 //!
 //! 1. Locks and reads the directories of the old cluster's stopped nodes.
 //! 2. Converts the most recently flushed state among them.
@@ -36,9 +36,9 @@ use super::{
     recover::is_running,
 };
 
-const FLUSH_ADVICE: &str = "flush the log: start the old nodes with their own binary, stop all applications, and take a \
-    backup with the old `jangbu backup run`. Then stop the nodes, and convert all their directories, or restore that \
-    backup";
+const FLUSH_ADVICE: &str = "flush the log: start the old nodes with their own binary, stop all applications, and \
+    take a backup with the old `jangbu backup run`. Then stop the nodes, and convert all their directories, or restore \
+    that backup";
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
@@ -121,6 +121,10 @@ impl Arguments {
     fn open_directories(&self) -> Result<Vec<OldDirectory>, Failure> {
         let mut directories: Vec<OldDirectory> = Vec::new();
         for path in &self.dirs {
+            if !path.join("identity").exists() {
+                let why = format!("{} is not a node's data directory: it has no `identity` file", path.display());
+                return Err(Failure::usage(why).advise("specify the data_dir from the old node's configuration"));
+            }
             let directory = OldDirectory::open(path).map_err(|error| failed(error.into()))?;
             if let Some(first) = directories.first()
                 && (first.cluster_id != directory.cluster_id || first.format != directory.format)

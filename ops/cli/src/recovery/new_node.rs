@@ -2,7 +2,7 @@
 //! log entries.
 //!
 //! Invariants
-//! * The directory is marked as unfinished before anything else is written to it, and no node starts while it is marked.
+//! * The directory is marked as unfinished before anything else is written to it. No node starts while it is marked.
 //! * The files of a directory without that mark are never overwritten.
 //!
 //! Not here: where the node's state comes from (`backup/restore.rs`, `convert.rs`).
@@ -67,7 +67,7 @@ impl NewNode {
     }
 }
 
-/// Creates a new cluster with `node` as its only member, after the durable entry `at`. The audit trail records `detail`.
+/// Makes `node` the only member of a new cluster, after the durable entry `at`. The audit trail records `detail`.
 pub(super) async fn create_cluster(
     restoring: &Restoring,
     at: LogId,

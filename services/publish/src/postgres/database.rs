@@ -26,7 +26,7 @@ use crate::source::{ALL_LEDGERS, describe_ledger};
 
 const SCHEMA: &str = include_str!("schema.sql");
 
-/// The version of `schema.sql`, and of the rows in it. A new version needs a migration and a fixture (`tests/fixtures`).
+/// The version of `schema.sql`, and of the rows in it. A new version needs a migration and a fixture.
 const FORMAT: i32 = 5;
 
 /// PostgreSQL would cut a longer name.

@@ -70,14 +70,11 @@ impl OldDirectory {
     /// Locks a directory, and reads its identity. Refuses a directory with which its own version wouldn't start.
     pub(in crate::recovery) fn open(path: &Path) -> Result<OldDirectory, StoreError> {
         let refuse = |reason: &str| StoreError::Refused { path: path.to_owned(), reason: reason.to_owned() };
-        let identity_path = path.join("identity");
-        if !identity_path.exists() {
-            return Err(refuse("this is not a node's data directory: it has no `identity` file"));
-        }
         let lock_path = path.join("lock");
         let lock = File::open(&lock_path).map_err(|error| StoreError::io("open", &lock_path, error))?;
         lock.try_lock().map_err(|_| refuse(DIRECTORY_IN_USE))?;
 
+        let identity_path = path.join("identity");
         let identity = fs::read(&identity_path).map_err(|error| StoreError::io("read", &identity_path, error))?;
         let damaged = || StoreError::damaged(&identity_path, 0, "the checksum does not match");
         let number = format_number(&identity).ok_or_else(damaged)?;

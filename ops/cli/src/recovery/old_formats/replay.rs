@@ -195,7 +195,8 @@ mod tests {
                 serde_json::from_slice(&fs::read(work.path().join("verify.json")).unwrap()).unwrap();
             let recorded = &verified["replicas"]["replicas"][0]["digest"];
             assert_eq!(*recorded, text::hex(&replay.old_digest(&restoring)), "format {number}");
-            assert!(replay.doubt().is_some(), "each log has a freeze or an imported account");
+            // The earlier logs have a freeze, and the later ones have a backdated transfer.
+            assert_eq!(replay.doubt().is_none(), matches!(number, 7 | 8), "format {number}");
         }
     }
 }

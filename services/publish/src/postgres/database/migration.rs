@@ -47,8 +47,8 @@ impl Database {
         let quoted: Vec<String> = columns.iter().map(|name| format!("\"{}\"", name.replace('"', "\"\""))).collect();
         let quoted = quoted.join(", ");
 
-        let existing_options = "SELECT coalesce(
-            (SELECT 'WITH (' || array_to_string(reloptions, ', ') || ')' FROM pg_class WHERE oid = to_regclass($1)), '')";
+        let existing_options = "SELECT coalesce(min('WITH (' || array_to_string(reloptions, ', ') || ')'), '')
+            FROM pg_class WHERE oid = to_regclass($1)";
         let options: String = self.value(existing_options, &[&view]).await?;
         self.run(&format!("CREATE OR REPLACE VIEW {view} {options} AS SELECT {quoted} FROM ({query}) AS {name}"))
             .await?;
@@ -63,8 +63,8 @@ pub(super) fn other_format(format: i32) -> Failure {
     } else if format > FORMAT {
         "use the version that wrote the copy, or create a new copy with a different --schema"
     } else {
-        "its tables have changed, so rebuild it from the cluster: create a new copy with a different --schema, recreate \
-         your analysts' views and grants there, and then drop the old schema"
+        "its tables have changed, so rebuild it from the cluster: create a new copy with a different --schema, \
+         recreate your analysts' views and grants there, and then drop the old schema"
     };
     Failure::usage(format!("the copy has format {format}, but this version requires format {FORMAT}")).advise(advice)
 }
