@@ -19,8 +19,9 @@ use std::{
 use commands::commands;
 use futures_util::future::join_all;
 use jangbu_tests::{
-    Cluster, Ended, Payments, Process, Settings, Signal, Sizes, Workload, check_history, jangbu, jangbu_lab, jangbud,
-    until,
+    Cluster, Ended, Payments, Process, Settings, Signal, Sizes, Workload, check_history,
+    fixture::{Fixture, NEW_NODE_ID, assert_includes, new_node_options, run_expecting},
+    jangbu, jangbu_lab, jangbud, until,
 };
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
@@ -83,6 +84,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("node replace", In("drain_replace_and_decommission_")),
     ("upgrade status", Waiting("upgrade status", UNCHANGED)),
     ("upgrade finalize", Waiting("upgrade finalize", UNCHANGED)),
+    ("upgrade convert", In("a_killed_conversion_")),
     ("audit list", Waiting("audit list", UNCHANGED)),
     ("audit verify", Waiting("audit verify", UNCHANGED)),
     ("backup run", In("an_interrupted_backup_or_export_")),
@@ -689,4 +691,35 @@ async fn a_comparison_that_is_interrupted_reports_what_it_measured_and_leaves_no
     let ended = interrupted(running, Signal::Interrupt).await;
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
     assert!(nodes_in(&dir).is_empty() && !dir.exists(), "{}", ended.output);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_conversion_can_be_run_again() {
+    let old = Fixture::unpack(9);
+    let mut cluster = Cluster::not_started(Settings { nodes_count: 0, sizes: Sizes::Small, tls: false });
+    let options = new_node_options(&mut cluster);
+    let new = cluster.node(NEW_NODE_ID).data.clone();
+    let mut convert = old.command("jangbu upgrade convert data");
+    convert.args(options);
+
+    // Each attempt is killed when it has reached one of these stages, and begins with what the previous one has left.
+    for stage in ["old-format", "identity", "group-0/snapshots/building"] {
+        let mut attempt = convert.spawn().expect("the command starts");
+        while !new.join(stage).exists() && attempt.try_wait().expect("it is a child").is_none() {
+            std::thread::yield_now();
+        }
+        attempt.kill().expect("it is a child");
+        attempt.wait().expect("it is a child");
+        let has_finished = !new.join("restored-from").exists();
+        if has_finished {
+            fs::remove_dir_all(&new).expect("the directory was created");
+        }
+    }
+
+    run_expecting(SUCCESS, &mut convert);
+    cluster.start_all();
+    cluster.until_serving().await;
+    old.ask(SUCCESS, &cluster, "jangbu verify --deep");
+    let accounts = old.ask_json(SUCCESS, &cluster, "jangbu account show 1 2 3 4 5 6 -o json");
+    assert_includes(&accounts, &old.recorded("accounts.json"));
 }
