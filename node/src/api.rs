@@ -12,6 +12,7 @@ pub mod http;
 pub mod ledger;
 pub mod operator;
 pub mod peer;
+pub mod starting;
 pub mod status;
 
 use std::time::Duration;

@@ -157,6 +157,9 @@ pub enum NodeError {
     /// The replica has stopped itself, because it can't be trusted any more.
     #[error("{0}")]
     Fenced(String),
+    /// A voter remembers a longer log than the one with which this node has started.
+    #[error("{0}")]
+    RolledBack(String),
     /// The node must reopen its store for a repair. The process exits only if the store doesn't close in time.
     #[error("timed out closing the damaged state; restart this node to continue the repair")]
     MustReopen,

@@ -19,6 +19,7 @@ pub mod leader_check;
 pub mod leadership;
 pub mod log_readers;
 pub mod membership;
+pub mod pending_recovery;
 pub mod probe;
 pub mod quotas;
 pub mod read_index;
@@ -56,6 +57,7 @@ use crate::{
         leader_check::LeaderCheck,
         leadership::Leadership,
         membership::Membership,
+        pending_recovery::RecoveryGuard,
         probe::Prober,
         quotas::QuotaCheck,
         read_index::Reader,
@@ -67,7 +69,7 @@ use crate::{
         write::{batcher::Batcher, proposer::Proposer},
     },
     outcomes::Outcomes,
-    peers::{PeerNotice, envelope::EnvelopeCheck, network::Network, snapshot_receiver::SnapshotReception},
+    peers::{Common, PeerNotice, envelope::EnvelopeCheck, network::Network, snapshot_receiver::SnapshotReception},
     process::Process,
 };
 
@@ -104,6 +106,7 @@ pub struct Group {
     pub outcomes: Arc<Outcomes>,
     pub membership: Arc<Membership>,
     pub administration: Arc<Administration>,
+    pub recovery_guard: Arc<RecoveryGuard>,
     pub snapshots: Arc<SnapshotSchedule>,
     pub envelope_check: Arc<EnvelopeCheck>,
     pub snapshot_reception: Arc<SnapshotReception>,
@@ -118,13 +121,15 @@ impl Group {
     ) -> Result<Self, NodeError> {
         let Store { log, state: state_machine, reader: state, log_stats, incoming, repair, fatal, .. } = store;
         let Process { config, environment, identity, peers, metrics, background, .. } = &**process;
+        peers.common.log_positions.start_at(log_stats.durable_position());
         let network = Network { peers: peers.clone() };
         let raft_config = Arc::new(raft_config(&peers.common.timings)?);
         let apply_time = state_machine.apply_time();
         let raft = Raft::build(config.node_id, raft_config, network, log.clone(), state_machine).await;
         let raft = raft.map_err(|error| NodeError::RaftStopped(error.to_string()))?;
 
-        let leadership = leadership::watch(&raft, metrics.clone(), environment.term.clone(), background);
+        let was_called = peers.common.was_called_by_leader.subscribe();
+        let leadership = leadership::watch(&raft, was_called, metrics.clone(), environment.term.clone(), background);
         let applied = AppliedIndex::watch(&raft, background);
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone(), log_stats.clone());
@@ -144,14 +149,14 @@ impl Group {
             entropy: environment.entropy.clone(),
             changing: Default::default(),
         });
-        let administration = Administration {
+        let administration = Arc::new(Administration {
             proposer: proposer.clone(),
             state: state.clone(),
             reader: reader.clone(),
             membership: membership.clone(),
             tasks: background.clone(),
             changing: Default::default(),
-        };
+        });
         let snapshots = SnapshotSchedule::new(
             &config.storage,
             raft.clone(),
@@ -160,8 +165,10 @@ impl Group {
             disk_space.clone(),
             peers,
         );
-        let envelope_check = EnvelopeCheck::new(identity.clone(), raft.clone(), state.clone(), process.end.clone());
+        let envelope_check = EnvelopeCheck::new(&peers.common, raft.clone(), state.clone(), process.end.clone());
         let envelope_check = Arc::new(envelope_check);
+        let recovery_guard =
+            RecoveryGuard::new(administration.clone(), peers.clone(), envelope_check.old_node_calls.clone());
         let snapshot_reception = SnapshotReception {
             raft: raft.clone(),
             envelope_check: envelope_check.clone(),
@@ -191,7 +198,8 @@ impl Group {
             backup_lag,
             outcomes,
             membership,
-            administration: Arc::new(administration),
+            administration,
+            recovery_guard: Arc::new(recovery_guard),
             snapshots: Arc::new(snapshots),
             envelope_check,
             snapshot_reception: Arc::new(snapshot_reception),
@@ -203,7 +211,7 @@ impl Group {
 
     /// Starts the tasks that no caller waits for.
     fn start_upkeep(&self, process: &Process, proposer: Arc<Proposer>, notices: mpsc::Receiver<PeerNotice>) {
-        let Process { config, identity, peers, metrics, background, .. } = process;
+        let Process { config, peers, metrics, background, .. } = process;
         let expiry = Expiry {
             proposer,
             state: self.state.clone(),
@@ -225,7 +233,7 @@ impl Group {
         let notice_handler = NoticeHandler {
             raft: self.raft.clone(),
             state: self.state.clone(),
-            identity: identity.clone(),
+            peers: peers.common.clone(),
             notices,
             end: process.end.clone(),
             moved: false,
@@ -233,6 +241,9 @@ impl Group {
         background.spawn(expiry.run());
         background.spawn(digests.run());
         background.spawn(notice_handler.run());
+        background.spawn(note_catching_up(self.reader.clone(), peers.common.clone()));
+        background.spawn(peers.common.log_positions.clone().keep_stored());
+        background.spawn(self.recovery_guard.clone().arm_when_writes_are_allowed());
         background.spawn(self.membership.clone().finish_interrupted_changes());
         background.spawn(peers.clone().follow(self.raft.clone()));
         background.spawn(self.envelope_check.newcomers.clone().run(self.raft.clone(), peers.clone()));
@@ -307,6 +318,14 @@ impl Group {
             taken = self.snapshots.take(deadline) => taken,
         }
     }
+}
+
+/// Waits until this node has caught up for the first time, after which no peer's log position can stop it.
+async fn note_catching_up(reader: Arc<Reader>, peers: Arc<Common>) {
+    while reader.staleness().is_none() {
+        tokio::time::sleep(peers.timings.heartbeat).await;
+    }
+    peers.log_positions.note_caught_up();
 }
 
 /// Periodically writes the commit position to the log, so that it reaches the disk even if no further entries arrive.

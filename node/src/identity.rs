@@ -14,10 +14,12 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use jangbu_proto::entry::NodeInfo;
+use jangbu_proto::{cluster::v1::PendingRecovery, entry::NodeInfo};
 use jangbu_raft_store::{
     DataDirectory, StoreError,
     blocking::{Blocking, Lane, run_blocking},
+    identity::SideFile,
+    recover::last_recovery,
 };
 use tokio::sync::Mutex;
 
@@ -27,14 +29,14 @@ pub struct Identity {
     cluster_id: OnceLock<[u8; 16]>,
     directory: DataDirectory,
     blocking: Arc<dyn Blocking>,
-    /// This lock serializes joins, because two peers may call a fresh node at once.
-    joining: Mutex<()>,
+    /// This lock serializes changes of the identity file. For example, two peers may call a fresh node at once.
+    writing: Mutex<()>,
 }
 
 impl Identity {
     pub fn new(node_id: u64, info: NodeInfo, directory: DataDirectory, blocking: Arc<dyn Blocking>) -> Self {
         let cluster_id = directory.identity().cluster_id.map(OnceLock::from).unwrap_or_default();
-        Self { node_id, info, cluster_id, directory, blocking, joining: Mutex::new(()) }
+        Self { node_id, info, cluster_id, directory, blocking, writing: Mutex::new(()) }
     }
 
     /// Returns the id of this node's cluster, or `None` if the node hasn't joined one yet.
@@ -47,6 +49,47 @@ impl Identity {
         self.directory.predecessors().iter().map(|id| Bytes::copy_from_slice(id)).collect()
     }
 
+    /// Returns the recovery of which this node is the survivor, until the old clusters are superseded.
+    pub fn pending_recovery(&self) -> Option<PendingRecovery> {
+        let recovery = last_recovery(&self.directory)?;
+        let is_of_this_cluster = recovery.cluster_id[..] == self.cluster_id()?;
+        (is_of_this_cluster && !self.supersedes(&recovery)).then_some(recovery)
+    }
+
+    /// Returns whether this node tells the old clusters of a recovery to stop.
+    pub fn supersedes(&self, recovery: &PendingRecovery) -> bool {
+        let predecessor_ids = self.predecessor_ids();
+        recovery.old_clusters.iter().all(|old| predecessor_ids.contains(&old.cluster_id))
+    }
+
+    /// Makes this node tell the old clusters of a recovery to stop, permanently. Blocks on the disk.
+    pub async fn supersede(&self, recovery: &PendingRecovery) -> Result<(), StoreError> {
+        let _one_at_a_time = self.writing.lock().await;
+        let old_ids = recovery.old_clusters.iter().filter_map(|old| old.cluster_id[..].try_into().ok());
+        let old_ids: Vec<[u8; 16]> = old_ids.collect();
+        let directory = self.directory.clone();
+        run_blocking(&*self.blocking, Lane::Spare, move || directory.add_predecessors(&old_ids)).await?;
+        tracing::warn!("the recovery is final: this node now stops the old cluster's nodes");
+        Ok(())
+    }
+
+    /// Returns the contents that a side file had when this node started.
+    pub fn side_file(&self, file: SideFile) -> Option<&[u8]> {
+        self.directory.side_file(file)
+    }
+
+    /// Durably replaces a side file. Blocks on the disk.
+    pub async fn write_side_file(&self, file: SideFile, contents: Vec<u8>) -> Result<(), StoreError> {
+        let directory = self.directory.clone();
+        run_blocking(&*self.blocking, Lane::Spare, move || directory.write_side_file(file, &contents)).await
+    }
+
+    /// Durably records that this node was removed, so that it is never started or recovered. Blocks on the disk.
+    pub async fn mark_removed(&self) -> Result<(), StoreError> {
+        let directory = self.directory.clone();
+        run_blocking(&*self.blocking, Lane::Read, move || directory.mark_removed()).await
+    }
+
     /// Durably records that the cluster `successor` has superseded this node's cluster, so that the node never starts
     /// again. Blocks on the disk.
     pub async fn mark_superseded(&self, successor: [u8; 16]) -> Result<(), StoreError> {
@@ -57,7 +100,7 @@ impl Identity {
 
     /// Joins a cluster durably, and blocks on the disk. Returns false if this node already belongs to another cluster.
     pub async fn join(&self, cluster_id: [u8; 16]) -> Result<bool, StoreError> {
-        let _one_at_a_time = self.joining.lock().await;
+        let _one_at_a_time = self.writing.lock().await;
         if let Some(joined) = self.cluster_id() {
             return Ok(joined == cluster_id);
         }

@@ -3,7 +3,7 @@
 //! To start, a node:
 //! 1. Opens its monitoring and peer ports.
 //! 2. Loads its state.
-//! 3. Asks the other members whether a disaster recovery has replaced its cluster.
+//! 3. Asks the other members whether it must stop, and answers the same question for them.
 //! 4. Opens its client ports, and takes part in Raft.
 //!
 //! To stop, a node:
@@ -23,7 +23,7 @@
 //! * The peer port accepts connections even while the state is loading. `jangbu recover` and `jangbu skip-entry`
 //!   connect to that port to check whether a member is running, and must not mistake a loading node for a stopped one.
 //! * Before a node votes, acknowledges or serves anything, it asks the other members whether a disaster recovery has
-//!   replaced its cluster.
+//!   replaced its cluster, and whether they remember a longer log than it has.
 //! * The node starts an election only when all its ports are open.
 //! * When Raft or the store fails, [`Node::serve`] immediately closes all ports and returns the cause. A node that
 //!   accepts connections but can't commit is worse than a node that is down.
@@ -41,6 +41,7 @@ use jangbu_raft_store::{
     DataDirectory, Fatal, Keys, LogStats, Raft, Store, StoreConfig, StoreError, StoreLoader, is_read_error,
     type_config::StoredMembership,
 };
+use jangbu_transport::Listener;
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::{mpsc, watch},
@@ -57,7 +58,7 @@ use crate::{
     loading::log_while_loading,
     monitoring::MonitoringPort,
     peers::{GROUP, NOTICES_MAX, PeerNotice},
-    ports::{Listeners, bind_peer_port, close_connections, open_monitoring},
+    ports::{Listeners, bind_peer_port, close_connections, open_monitoring, serve_while_starting},
     process::Process,
     repair,
     tls::TlsIdentity,
@@ -183,11 +184,12 @@ impl Node {
         let mut peer_port = bind_peer_port(&config, &environment, tls.as_deref()).await?;
         // Peers can connect while the store loads, but their connections are closed at once.
         let loading = load_store(&config, &environment, tls.as_deref(), blocking_damage, setup.read_error_deadline);
-        let store = tokio::select! {
+        let mut store = tokio::select! {
             biased;
             store = loading => store?,
             never = close_connections(&mut peer_port) => match never {},
         };
+        check_may_start(&config, &environment, tls.as_deref(), &mut store, &mut peer_port).await?;
         let open_store = OpenStore { directory: store.directory.clone(), fatal: store.fatal.clone() };
 
         let listeners = Listeners::open(peer_port, &config, &environment, tls.as_deref()).await?;
@@ -334,7 +336,7 @@ impl Node {
         if may_drain && self.group.fatal.cause().is_none() {
             self.drain().await;
         }
-        tokio::join!(self.close(), record_if_superseded(&self.process.identity, &ended));
+        tokio::join!(self.close(), record_permanent_stop(&self.process.identity, &ended));
         ended
     }
 
@@ -492,8 +494,8 @@ fn store_failed(cause: &StoreError) -> NodeError {
     }
 }
 
-/// Opens the log and the state, and loads all accounts. Repairs the state first if it can't be used. Fails if a
-/// member reports that the cluster was superseded. Blocks on the disk and on the peers.
+/// Opens the log and the state, and loads all accounts. Repairs the state first if it can't be used. Blocks on the
+/// disk, and during a repair on the peers.
 async fn load_store(
     config: &NodeConfig,
     environment: &Environment,
@@ -502,6 +504,9 @@ async fn load_store(
     read_error_deadline: Instant,
 ) -> Result<Store, NodeError> {
     let loader = StoreLoader::open(store_config(config, environment), environment.store.clone()).await?;
+    if loader.directory.was_removed() {
+        return Err(NodeError::Removed { node: config.node_id, how: "recorded in its data directory".into() });
+    }
     let mut loaded = match blocking_damage {
         Some(damage) => Err(StoreError::Corrupt(damage)),
         None => loader.load().await,
@@ -513,46 +518,66 @@ async fn load_store(
             loaded = loader.load().await;
             continue;
         }
-        let (process, _notices) = process_without_ports(config, environment, tls, &loader.directory);
+        let (process, notices) = process_without_ports(config, environment, tls, &loader.directory);
         repair::repair_before_start(&process, &loader.repair, damage).await?;
         loaded = loader.load().await;
         if loaded.is_err() {
             // The voters of a superseded cluster never come back, so the repair could wait forever.
-            check_not_superseded(config, environment, tls, &loader.directory, &loader.repair.membership().await?)
-                .await?;
+            ask_members(&process, notices, &loader.repair.membership().await?).await?;
             sleep(repair::RETRY_PAUSE).await;
         }
     }
     let mut store = loaded?;
     store.ensure_snapshot_covers_purged_log().await?;
-
-    let membership = store.newest_membership().await?;
-    check_not_superseded(config, environment, tls, &store.directory, &membership).await?;
     Ok(store)
 }
 
-/// Asks the members whether the cluster was superseded. If so, marks the data directory and fails.
-async fn check_not_superseded(
+/// Asks the members whether this node must stop, and answers those that ask the same. Blocks on the peers.
+async fn check_may_start(
     config: &NodeConfig,
     environment: &Environment,
     tls: Option<&TlsIdentity>,
-    directory: &DataDirectory,
+    store: &mut Store,
+    peer_port: &mut Listener,
+) -> Result<(), NodeError> {
+    let membership = store.newest_membership().await?;
+    let (process, notices) = process_without_ports(config, environment, tls, &store.directory);
+    process.peers.common.log_positions.start_at(store.log_stats.durable_position());
+    let asked = tokio::select! {
+        biased;
+        asked = ask_members(&process, notices, &membership) => asked,
+        never = serve_while_starting(&process, peer_port) => match never {},
+    };
+    asked.inspect_err(|cause| stop_notice::fence_if_rolled_back(&store.reader, cause))
+}
+
+/// Asks the members whether this node must stop. If so, marks the data directory and fails.
+async fn ask_members(
+    process: &Process,
+    notices: mpsc::Receiver<PeerNotice>,
     membership: &StoredMembership,
 ) -> Result<(), NodeError> {
-    let (process, notices) = process_without_ports(config, environment, tls, directory);
     let asked = stop_notice::ask_before_start(&process.peers, notices, membership).await;
-    record_if_superseded(&process.identity, &asked).await;
+    record_permanent_stop(&process.identity, &asked).await;
     asked
 }
 
-/// Marks the data directory if the node ends because its cluster was superseded. A failure is only logged, because the
-/// node will ask its members again at its next start.
-async fn record_if_superseded(identity: &Identity, ended: &Result<(), NodeError>) {
-    let Err(NodeError::Superseded { successor, .. }) = ended else { return };
-    match timeout(LOG_CLOSE_LIMIT, identity.mark_superseded(*successor)).await {
+/// Marks the data directory if the node ends because it was removed, or because its cluster was superseded. A failure
+/// is only logged, because the node will ask its members again at its next start.
+async fn record_permanent_stop(identity: &Identity, ended: &Result<(), NodeError>) {
+    let marked = match ended {
+        Err(NodeError::Superseded { successor, .. }) => {
+            timeout(LOG_CLOSE_LIMIT, identity.mark_superseded(*successor)).await
+        }
+        Err(NodeError::Removed { .. }) => timeout(LOG_CLOSE_LIMIT, identity.mark_removed()).await,
+        _ => return,
+    };
+    match marked {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::error!(%error, "failed to mark the data directory as superseded"),
-        Err(_) => tracing::error!("failed to mark the data directory as superseded: the disk did not respond in time"),
+        Ok(Err(error)) => tracing::error!(%error, "failed to mark the data directory as out of service"),
+        Err(_) => {
+            tracing::error!("failed to mark the data directory as out of service: the disk did not respond in time")
+        }
     }
 }
 

@@ -7,7 +7,8 @@
 //! envelope                     checks the identities of both ends of each call
 //! convert, errors              convert between openraft's types and messages, and map errors
 //! link_health                  extends timeouts on a slow link, and tracks failed calls to the leader
-//! lost_entries                 detects a follower whose disk was rolled back
+//! log_positions, lost_entries  detect a node whose disk was rolled back
+//! old_nodes                    finds running nodes of the cluster that a recovery would supersede
 //! read_replica                 validates the responses of a read replica, which isn't trusted
 //! newcomers                    decides whether an unknown caller may be a new member
 //! member_addresses             resolves the members' host names in advance
@@ -33,10 +34,12 @@ pub mod envelope;
 pub mod errors;
 pub mod heartbeat;
 pub mod link_health;
+pub mod log_positions;
 pub mod lost_entries;
 pub mod member_addresses;
 pub mod network;
 pub mod newcomers;
+pub mod old_nodes;
 pub mod read_replica;
 pub mod refusals;
 pub mod snapshot_receiver;
@@ -67,13 +70,14 @@ use jangbu_raft_store::{Raft, panics::poisoned};
 use jangbu_transport::{CallStream, Channel, Http2Settings, Io, TlsTransport, Transport, channel};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
-    sync::{Notify, mpsc},
+    sync::{Notify, mpsc, watch},
     time::Instant,
 };
 use tonic::{Code, Status};
 
 use self::{
     link_health::{TimeoutBackoff, UnservedCalls},
+    log_positions::LogPositions,
     lost_entries::FollowerLogs,
     snapshot_sender::OutgoingSnapshots,
 };
@@ -119,6 +123,9 @@ pub struct Common {
     pub identity: Arc<Identity>,
     pub timings: Timings,
     pub follower_logs: FollowerLogs,
+    pub log_positions: Arc<LogPositions>,
+    /// Whether a leader has called this node since it started (`group/leadership.rs`).
+    pub was_called_by_leader: watch::Sender<bool>,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// The last entry of a purge that must not wait for a slow peer, because the disk is filling
     /// (`group/snapshot_schedule.rs`).
@@ -139,6 +146,10 @@ pub struct Common {
 impl Common {
     pub fn is_silent(&self) -> bool {
         self.is_silent.load(Ordering::Relaxed)
+    }
+
+    pub fn note_call_by_leader(&self) {
+        self.was_called_by_leader.send_if_modified(|was_called| !std::mem::replace(was_called, true));
     }
 
     pub fn uses_tls(&self) -> bool {
@@ -167,6 +178,8 @@ impl Peers {
         notices: mpsc::Sender<PeerNotice>,
     ) -> Self {
         let common = Common {
+            log_positions: Arc::new(LogPositions::new(identity.clone())),
+            was_called_by_leader: watch::Sender::new(false),
             identity,
             timings,
             follower_logs: FollowerLogs::default(),
@@ -483,7 +496,14 @@ impl Link {
     }
 
     pub fn envelope(&self) -> Envelope {
-        let to_incarnation = self.known().incarnation.to_vec().into();
-        Envelope { to_node: self.id, to_incarnation, ..envelope::from(&self.common.identity) }
+        let incarnation = self.known().incarnation;
+        let positions = &self.common.log_positions;
+        Envelope {
+            to_node: self.id,
+            to_incarnation: incarnation.to_vec().into(),
+            from_log_position: positions.own_at_start().unwrap_or(0),
+            to_log_position: positions.of_peer(self.id, &incarnation),
+            ..envelope::from(&self.common.identity)
+        }
     }
 }

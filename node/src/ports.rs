@@ -11,7 +11,11 @@ use jangbu_proto::{
     jangbu::v1::ledger_server::LedgerServer,
 };
 use jangbu_transport::{Http2Settings, Listener, Server, Transport, serve, serve_http};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::{
+    sync::mpsc,
+    time::{MissedTickBehavior, interval},
+};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic_health::{
     ServingStatus,
@@ -22,7 +26,7 @@ use crate::{
     api::{
         SMALL_MESSAGE_BYTES_MAX, authentication::PeerAuthorizer, backup::BackupApi, client_gate::ClientGate,
         early_refusal::LedgerRefusal, handshake_gate::handshake_gate, http::HttpApi, ledger::LedgerApi,
-        operator::OperatorApi, peer::PeerApi,
+        operator::OperatorApi, peer::PeerApi, starting::StartingAuthorizer,
     },
     authorization::ClientAuthorizer,
     config::{Listen, NodeConfig},
@@ -75,6 +79,27 @@ pub async fn close_connections(listener: &mut Listener) -> Infallible {
     while let Some(connection) = listener.incoming.next().await {
         drop(connection);
     }
+    pending().await
+}
+
+/// Answers the peers that ask whether they may start (`api/starting.rs`). Runs until it is dropped, which closes their
+/// connections but leaves the port bound.
+pub async fn serve_while_starting(process: &Process, listener: &mut Listener) -> Infallible {
+    let authorizer = StartingAuthorizer {
+        cluster: process.config.tls.accepted_cluster(),
+        clock: process.environment.clock.clone(),
+        peers: process.peers.common.clone(),
+    };
+    let server = Server::with_auth(Routes::default(), Arc::new(authorizer));
+    let (connections, incoming) = mpsc::channel(1);
+    let borrowed = Listener { address: listener.address.clone(), incoming: ReceiverStream::new(incoming).boxed() };
+    let pass_on = async {
+        while let Some(connection) = listener.incoming.next().await {
+            let _ = connections.send(connection).await;
+        }
+    };
+    let settings = process.config.http2();
+    tokio::join!(pass_on, serve(server, borrowed, &settings, Arc::default(), pending(), Duration::ZERO));
     pending().await
 }
 

@@ -130,7 +130,7 @@ reasons! {
     NO_QUORUM_LEFT,
     /// The requested log index is no longer available.
     GONE_BY,
-    /// The log has another entry at the caller's index.
+    /// The log has another entry at the caller's index, or the whole cluster's log ends before that index.
     HISTORY_DIFFERS,
 
     /// The cluster's version doesn't support this yet, or a node's binary doesn't support the cluster's version.

@@ -12,6 +12,9 @@
 //!    writes. It then relabels the snapshots with the new cluster id. Finally, a single write stores the new cluster id
 //!    and removes the mark.
 //!
+//! The recovery is then *pending*: the old cluster isn't stopped until an operator allows writes on the new one
+//! (`node/src/group/pending_recovery.rs`).
+//!
 //! Invariants
 //! * A node refuses to start while its directory is marked as being recovered, so it never runs with a partly recovered
 //!   log.
@@ -33,22 +36,26 @@ use std::{
 };
 
 use bytes::Bytes;
+use jangbu_proto::cluster::v1::{MonitoredBackup, OldCluster, OldNode, PendingRecovery};
 use jangbu_raft_log::{
-    DirectoryStatus,
+    DataDirectory, DirectoryStatus,
     blocking::Lanes,
+    identity::SideFile,
     log::{LogSetup, LostEnd},
     log_store::LogStore,
     type_config::{LogId, decode_entry},
     vfs::StdVfs,
 };
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
+use prost::Message as _;
 
 pub use self::history::{History, Position};
 use crate::{
     Fatal, Keys, LogConfig, StoreError,
+    flushed_state::FlushedState,
     inspect::Inspector,
     loader::check_restore_finished,
-    restore::{AuditNote, GROUP, RestoreError, append_single_member},
+    restore::{AuditNote, GROUP, RestoreError, append_single_member, first_commands},
     snapshot,
 };
 
@@ -63,6 +70,10 @@ pub struct Survivor {
     pub lost_end: Option<LostEnd>,
     /// Whether the node has found damage in its state, and hasn't repaired it yet.
     pub is_state_damaged: bool,
+    /// Whether the node has learned of a removal that its own log doesn't have.
+    pub was_removed: bool,
+    /// The highest id that a member has had, according to the flushed state.
+    pub highest_node_id: u64,
     inspector: Inspector,
     /// The last entry of the flushed state.
     applied: Option<LogId>,
@@ -71,8 +82,10 @@ pub struct Survivor {
 /// The cluster that a recovery creates.
 pub struct NewCluster {
     pub id: [u8; 16],
-    /// Whether the survivor tells the old cluster's nodes to stop.
+    /// Whether the survivor tells the old cluster's nodes to stop, once an operator allows writes.
     pub supersedes_old_cluster: bool,
+    /// The location and the last entry of the old cluster's backup, if the recovery has read one.
+    pub old_backup: Option<(String, u64)>,
     pub note: AuditNote,
 }
 
@@ -120,7 +133,9 @@ impl Survivor {
         }
 
         let identity = inspector.identity();
-        let history = History::new(&state.header, entries, log.inspection.committed)?;
+        // A recovery must not fail for the sake of monitoring.
+        let monitored_backups = monitored_backups(&inspector, state.number).unwrap_or_default();
+        let history = History::new(&state.header, &monitored_backups, entries, log.inspection.committed)?;
         let (Some(history), Some(cluster_id)) = (history, identity.cluster_id) else {
             return Err(refuse("its log is empty: there is nothing to recover".into()).into());
         };
@@ -132,6 +147,8 @@ impl Survivor {
             history,
             lost_end: log.lost_end,
             is_state_damaged: state.is_damaged,
+            was_removed: inspector.directory.was_removed(),
+            highest_node_id: state.header.highest_node_id,
             inspector,
             applied,
         })
@@ -179,6 +196,32 @@ impl Survivor {
         Ok(Recovery { survivor: self, log, last })
     }
 
+    /// Describes the clusters that `cluster` will supersede, or returns `None` if it is only a copy.
+    fn pending_recovery(&self, cluster: &NewCluster) -> Option<PendingRecovery> {
+        if !cluster.supersedes_old_cluster {
+            return None;
+        }
+        // If an earlier recovery of this directory is still pending, its old cluster hasn't been stopped either.
+        let directory = &self.inspector.directory;
+        let mut old_clusters = last_recovery(directory).unwrap_or_default().old_clusters;
+        let is_superseded = |old: &OldCluster| directory.predecessors().iter().any(|id| id[..] == old.cluster_id[..]);
+        old_clusters.retain(|old| !is_superseded(old) && old.cluster_id[..] != self.cluster_id);
+
+        let members = self.history.membership().nodes();
+        let others = members.filter(|(id, node)| **id != self.node_id && !node.read_replica);
+        let committed = self.history.committed();
+        let (backup_location, backup_index) = cluster.old_backup.clone().unwrap_or_default();
+        old_clusters.push(OldCluster {
+            cluster_id: self.cluster_id.to_vec().into(),
+            nodes: others.map(|(id, node)| OldNode { node_id: *id, peer_address: node.peer_address.clone() }).collect(),
+            diverges_after_index: committed.log_id.index,
+            diverges_after_time: committed.time,
+            backup_location,
+            backup_index,
+        });
+        Some(PendingRecovery { cluster_id: cluster.id.to_vec().into(), survivor_id: self.node_id, old_clusters })
+    }
+
     async fn open_log(&self) -> Result<LogStore, StoreError> {
         let setup = LogSetup {
             dir: self.inspector.group.log(),
@@ -223,7 +266,8 @@ impl Recovery {
     /// Makes the survivor the only member of a new cluster, whose writes are suspended. Durable when it returns.
     pub async fn finish(self, cluster: &NewCluster) -> Result<(), RestoreError> {
         let Recovery { survivor, mut log, last } = self;
-        let Survivor { data_dir, node_id, cluster_id, history, inspector, .. } = survivor;
+        let pending = survivor.pending_recovery(cluster);
+        let Survivor { data_dir, node_id, history, inspector, .. } = survivor;
         let refuse = |reason: String| StoreError::Refused { path: data_dir.clone(), reason };
         if history.last().log_id != last {
             return Err(refuse(format!("its log ends at {}, instead of {last}", history.last().log_id)).into());
@@ -232,15 +276,26 @@ impl Recovery {
             return Err(refuse(format!("node {node_id} is neither a voter nor a learner")).into());
         };
 
-        append_single_member(&mut log, last, node_id, node.clone(), history.last().version, &cluster.note).await?;
+        let Position { version, monitored_backups, .. } = history.last();
+        let commands = first_commands(last, *version, &cluster.note, monitored_backups, pending.clone());
+        append_single_member(&mut log, last, node_id, node.clone(), &cluster.note, commands).await?;
         log.close().await?;
         snapshot::relabel(&inspector.group, &cluster.id)?;
 
-        let mut predecessors = Vec::new();
-        if cluster.supersedes_old_cluster {
-            predecessors = inspector.directory.predecessors();
-            predecessors.push(cluster_id);
-        }
-        Ok(inspector.directory.finish_recovery(cluster.id, predecessors)?)
+        let directory = inspector.directory;
+        directory.write_side_file(SideFile::PendingRecovery, &pending.unwrap_or_default().encode_to_vec())?;
+        let predecessors = if cluster.supersedes_old_cluster { directory.predecessors() } else { Vec::new() };
+        Ok(directory.finish_recovery(cluster.id, predecessors)?)
     }
+}
+
+/// Returns the last recovery of a directory, whether or not it is still pending.
+pub fn last_recovery(directory: &DataDirectory) -> Option<PendingRecovery> {
+    PendingRecovery::decode(directory.side_file(SideFile::PendingRecovery)?).ok()
+}
+
+/// Returns the continuous backups that the flushed state with this number monitors.
+fn monitored_backups(inspector: &Inspector, state_number: u64) -> Result<Vec<MonitoredBackup>, StoreError> {
+    let engine = inspector.group.engines.open_read_only(&inspector.group.state(state_number))?;
+    Ok(FlushedState::open(engine, None)?.control()?.monitored_backups().to_vec())
 }

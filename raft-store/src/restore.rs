@@ -26,13 +26,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use jangbu_control::{NOTE_DONE, VERSION_WITH_ADMIN};
+use jangbu_control::{NOTE_DONE, VERSION_WITH_ADMIN, monitor_note};
 use jangbu_ledger::{Digest, StepKey, StepRecord, StepRefusal};
 use jangbu_proto::{
     Malformed,
     batch::{self, Batch, Kind},
     cluster::v1::{
-        AdminCommand, ChangeSuspension, Note, RaiseVersion, SuspendWrites, admin_command, change_suspension::Change,
+        AdminCommand, ChangeSuspension, MonitoredBackup, Note, PendingRecovery, RaiseVersion, SuspendWrites,
+        admin_command, change_suspension::Change,
     },
     entry::NodeInfo,
 };
@@ -268,8 +269,9 @@ impl Restoring {
     pub async fn complete(&self, at: LogId, node: NodeInfo, note: &AuditNote) -> Result<(), RestoreError> {
         let mut log = self.store.log.clone();
         log.purge(at).await?;
-        let version = self.store.reader.version();
-        append_single_member(&mut log, at, self.identity().node_id, node, version, note).await?;
+        let reader = &self.store.reader;
+        let commands = first_commands(at, reader.version(), note, &reader.monitored_backups(), None);
+        append_single_member(&mut log, at, self.identity().node_id, node, note, commands).await?;
         log.close().await?;
         Ok(())
     }
@@ -294,16 +296,15 @@ async fn open_directory(dir: &Path, node_id: u64, new_ids: ([u8; 16], [u8; 16]))
     Ok(loader)
 }
 
-/// Appends to a log, in a new term, the first entries of a new cluster: a membership of this node alone, an audit
-/// record, and the suspension of writes. Saves the node's vote for itself first. Everything is durable when this
-/// function returns.
+/// Appends to a log, in a new term, the first entries of a new cluster: a membership of this node alone, and the
+/// [`first_commands`]. Saves the node's vote for itself first. Everything is durable when this function returns.
 pub(crate) async fn append_single_member(
     log: &mut LogStore,
     last: LogId,
     node_id: u64,
     node: NodeInfo,
-    version: u32,
     note: &AuditNote,
+    commands: Vec<admin_command::Command>,
 ) -> Result<(), io::Error> {
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last.leader_id.term) + 1;
@@ -312,7 +313,7 @@ pub(crate) async fn append_single_member(
     let alone = openraft::Membership::new(vec![BTreeSet::from([node_id])], BTreeMap::from([(node_id, node)]));
     let alone = alone.map_err(io::Error::other)?;
     let mut payloads = vec![EntryPayload::Membership(alone)];
-    for command in first_commands(version, note) {
+    for command in commands {
         let command =
             AdminCommand { actor: note.actor.clone(), node_id, command: Some(command), ..AdminCommand::default() };
         payloads.push(EntryPayload::Normal(Command(batch::admin(&command.encode_to_vec(), note.time))));
@@ -325,8 +326,14 @@ pub(crate) async fn append_single_member(
     durable.await.map_err(|_| io::Error::other("the log was closed before it was durable"))?
 }
 
-/// Returns the administrative commands with which a restored or recovered cluster begins.
-fn first_commands(version: u32, note: &AuditNote) -> Vec<admin_command::Command> {
+/// Returns the administrative commands with which a restored or recovered cluster begins, after the entry `last`.
+pub(crate) fn first_commands(
+    last: LogId,
+    version: u32,
+    note: &AuditNote,
+    old_backups: &[MonitoredBackup],
+    pending_recovery: Option<PendingRecovery>,
+) -> Vec<admin_command::Command> {
     let mut commands = Vec::new();
     // An older cluster version has neither an audit trail nor a suspension.
     if version < VERSION_WITH_ADMIN {
@@ -334,7 +341,12 @@ fn first_commands(version: u32, note: &AuditNote) -> Vec<admin_command::Command>
     }
     let done = Note { action: note.action.clone(), detail: note.detail.clone(), outcome: NOTE_DONE.into() };
     commands.push(admin_command::Command::Note(done));
-    let change = Some(Change::SuspendWrites(SuspendWrites::default()));
+    // The old backups stay monitored, so that an alert fires if the operator doesn't start new ones.
+    for backup in old_backups {
+        let monitor = monitor_note(backup.stored_index.min(last.index), &backup.location);
+        commands.push(admin_command::Command::Note(monitor));
+    }
+    let change = Some(Change::SuspendWrites(SuspendWrites { allowed_writers: Vec::new(), pending_recovery }));
     commands.push(admin_command::Command::ChangeSuspension(ChangeSuspension { change }));
     commands
 }

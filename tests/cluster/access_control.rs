@@ -849,8 +849,8 @@ async fn a_node_is_identified_by_its_certificate_alone() {
             from_node: from,
             from_incarnation: member(from).incarnation,
             to_node: 1,
-            group: 0,
             to_incarnation: member(1).incarnation,
+            ..Envelope::default()
         }),
         // Of a term long gone: it changes nothing.
         vote: Some(Vote { term: 0, node_id: from, committed: false }),

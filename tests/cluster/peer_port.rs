@@ -257,7 +257,7 @@ impl KeyHolder {
             from_incarnation: incarnation(from),
             to_node: to,
             to_incarnation: incarnation(to),
-            group: 0,
+            ..Envelope::default()
         };
         let transport = Arc::new(certs.peer_transport(certs.files(&format!("node-{from}-peer"))));
         let channel = channel(transport, &cluster.node(to).addresses.peer, &Http2Settings::default());

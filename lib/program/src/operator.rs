@@ -213,8 +213,12 @@ impl Operator {
         self.answer(self.client().list_quotas(self.request(ListQuotasRequest {})).await)
     }
 
-    pub async fn change_suspension(&self, change: ChangeSuspension) -> Result<AuditRecord, Failure> {
-        let request = self.request(ChangeSuspensionRequest { change: Some(change) });
+    pub async fn change_suspension(
+        &self,
+        change: ChangeSuspension,
+        confirmation: Option<RecoveryConfirmation>,
+    ) -> Result<AuditRecord, Failure> {
+        let request = self.request(ChangeSuspensionRequest { change: Some(change), confirmation });
         self.change("the change of the suspension", self.client().change_suspension(request)).await
     }
 
@@ -225,7 +229,14 @@ impl Operator {
 
     /// Tells this node that a continuous backup has stored everything up to an entry.
     pub async fn report_backup(&self, log_index: u64, location: String) -> Result<ReportBackupReply, Failure> {
-        self.answer(self.client().report_backup(self.request(ReportBackupRequest { log_index, location })).await)
+        let request = ReportBackupRequest { log_index, location, has_lost_history: false };
+        self.answer(self.client().report_backup(self.request(request)).await)
+    }
+
+    /// Tells the cluster that a backup has entries which the cluster has lost.
+    pub async fn report_lost_history(&self, location: String) -> Result<ReportBackupReply, Failure> {
+        let request = ReportBackupRequest { log_index: 0, location, has_lost_history: true };
+        self.answer(self.client().report_backup(self.request(request)).await)
     }
 
     /// Makes the cluster stop monitoring the continuous backup in `location`.

@@ -160,22 +160,27 @@ impl PeerAuthorizer {
         let address = header(FORWARDED_ADDRESS).and_then(|address| address.parse().ok());
         Ok(Authorization::forwarded(member, name.to_owned(), address))
     }
+}
 
-    fn authenticate(&self, peer: &ConnectionInfo) -> Result<PeerIdentity, CallError> {
-        let Some(cluster) = &self.cluster else { return Ok(PeerIdentity::Unauthenticated) };
-        let certificate = peer.certificate().ok_or_else(|| {
-            CallError::unauthenticated(
-                reason::NO_IDENTITY,
-                "the peer port accepts only nodes, which must present a certificate",
-            )
-        })?;
-        match verify(certificate, cluster, &*self.clock)? {
-            Identity::Node { id, .. } => Ok(PeerIdentity::Node(*id)),
-            Identity::Replica { id, .. } => Ok(PeerIdentity::ReadReplica(*id)),
-            client @ Identity::Client { .. } => {
-                let message = format!("the peer port accepts only nodes, and {client} isn't a node");
-                Err(CallError::denied(reason::ROLE_MISSING, message))
-            }
+/// Returns the node that a connection's certificate names. `cluster` is `None` if the nodes don't use TLS.
+pub fn authenticate_peer(
+    peer: &ConnectionInfo,
+    cluster: Option<&str>,
+    clock: &dyn Clock,
+) -> Result<PeerIdentity, CallError> {
+    let Some(cluster) = cluster else { return Ok(PeerIdentity::Unauthenticated) };
+    let certificate = peer.certificate().ok_or_else(|| {
+        CallError::unauthenticated(
+            reason::NO_IDENTITY,
+            "the peer port accepts only nodes, which must present a certificate",
+        )
+    })?;
+    match verify(certificate, cluster, clock)? {
+        Identity::Node { id, .. } => Ok(PeerIdentity::Node(*id)),
+        Identity::Replica { id, .. } => Ok(PeerIdentity::ReadReplica(*id)),
+        client @ Identity::Client { .. } => {
+            let message = format!("the peer port accepts only nodes, and {client} isn't a node");
+            Err(CallError::denied(reason::ROLE_MISSING, message))
         }
     }
 }
@@ -193,7 +198,7 @@ impl Authorizer for PeerAuthorizer {
         headers: &HeaderMap,
         extensions: &mut Extensions,
     ) -> Result<(), Status> {
-        let peer = self.authenticate(connection).map_err(to_status)?;
+        let peer = authenticate_peer(connection, self.cluster.as_deref(), &*self.clock).map_err(to_status)?;
         if let Some(forwarded) = self.admit(peer, path, headers).map_err(to_status)? {
             extensions.insert(forwarded);
         }

@@ -211,6 +211,7 @@ impl BackupApi {
     async fn send_log(&self, after: EntryId, follow: bool, replies: Replies<ReadLogReply>) -> Result<(), CallError> {
         let mut after = log_id(after.term, after.node_id, after.index);
         let reader = self.group.snapshots.log_readers.begin(after.index);
+        self.check_cluster_reaches(after.index).await?;
         // A replica that is behind its client waits until it has caught up.
         if !self.group.applied.reached(after.index.max(1), Instant::now() + PROGRESS_LIMIT).await {
             let message = format!("entry {} hasn't been applied on this node yet; use another node", after.index);
@@ -232,6 +233,21 @@ impl BackupApi {
                 return Err(crate::error::shutting_down());
             }
         }
+    }
+
+    /// Fails if the whole cluster's log ends before an entry that a backup has. Blocks on a quorum if this replica's
+    /// does. A backup has only committed entries, so the cluster has then lost some.
+    async fn check_cluster_reaches(&self, index: u64) -> Result<(), CallError> {
+        if self.group.applied.get() >= index {
+            return Ok(());
+        }
+        let is_current = self.group.reader.check(Instant::now() + LOG_STALENESS_MAX).await.is_ok();
+        let applied_index = self.group.applied.get();
+        if is_current && applied_index < index {
+            let message = format!("the backup has entry {index}, but the cluster's log ends at entry {applied_index}");
+            return Err(CallError::precondition(reason::HISTORY_DIFFERS, message));
+        }
+        Ok(())
     }
 
     fn check_fresh(&self) -> Result<(), CallError> {

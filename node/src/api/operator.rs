@@ -77,6 +77,7 @@ macro_rules! at_the_leader {
 #[tonic::async_trait]
 impl Operator for OperatorApi {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
+        let pending_recovery = self.group.recovery_guard.report().await;
         let metrics = self.group.raft.metrics().borrow_watched().clone();
         let applied = self.group.state.applied();
         let head = self.group.state.head();
@@ -121,6 +122,8 @@ impl Operator for OperatorApi {
             lockouts: self.group.outcomes.locked_out(),
             expiring_client_certificates: self.group.outcomes.expiring_certificates(),
             continuous_backups: self.health.continuous_backups(),
+            pending_recovery,
+            calling_old_node_ids: self.group.envelope_check.old_node_calls.recent(),
         };
         if caller.ledgers().is_some() {
             remove_names(&mut status);
@@ -306,7 +309,9 @@ impl Operator for OperatorApi {
         request: Request<v1::ChangeSuspensionRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
         at_the_leader!(self, request, change_suspension, |caller, asked, deadline| {
-            self.group.administration.change_suspension(&caller, asked.change.unwrap_or_default(), deadline).await
+            let change = asked.change.unwrap_or_default();
+            let confirmation = asked.confirmation.unwrap_or_default();
+            self.group.recovery_guard.change_suspension(&caller, change, confirmation, deadline).await
         })
     }
 
@@ -392,11 +397,15 @@ impl Operator for OperatorApi {
     ) -> Result<Response<v1::ReportBackupReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let access = authorization_for_change(&request, deadline).await?;
-        let v1::ReportBackupRequest { log_index, location } = request.into_inner();
+        let v1::ReportBackupRequest { log_index, location, has_lost_history } = request.into_inner();
+        let administration = &self.group.administration;
+        if has_lost_history {
+            administration.record_lost_history(&actor(&access), &location, deadline).await.map_err(to_status)?;
+            return Ok(Response::new(v1::ReportBackupReply {}));
+        }
         self.group.backup_lag.note_report(&location, log_index);
         // Every node receives the report, and one audit record is enough.
         if self.group.leadership.borrow().is_here() {
-            let administration = &self.group.administration;
             administration.monitor_backup(&actor(&access), log_index, &location, deadline).await.map_err(to_status)?;
         }
         Ok(Response::new(v1::ReportBackupReply {}))
@@ -534,6 +543,9 @@ fn remove_names(status: &mut v1::StatusReply) {
     status.expiring_client_certificates.clear();
     for (backup, number) in status.continuous_backups.iter_mut().zip(1..) {
         backup.location = format!("location-{number}");
+    }
+    for old_cluster in status.pending_recovery.iter_mut().flat_map(|recovery| &mut recovery.old_clusters) {
+        old_cluster.backup_location.clear();
     }
 }
 

@@ -22,8 +22,9 @@ use jangbu_proto::{
         Accepted, AppendReply, AppendRequest, AuditRecord, ConditionReply, ConditionRequest, DigestAt, DigestsReply,
         DigestsRequest, EchoReply, EchoRequest, ForwardReply, ForwardRequest, PrepareSnapshotReply,
         PrepareSnapshotRequest, ProbeReply, ProbeRequest, ReadIndexReply, ReadIndexRequest, ReadSnapshotReply,
-        ReadSnapshotRequest, RecordRequest, SnapshotMessage, SnapshotReply, TransferLeaderReply, TransferLeaderRequest,
-        VoteReply, VoteRequest, peer_server::Peer, transfer_leader_reply::Outcome as Transferred,
+        ReadSnapshotRequest, RecordRequest, SnapshotMessage, SnapshotReply, SupersedeReply, SupersedeRequest,
+        TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
+        transfer_leader_reply::Outcome as Transferred,
     },
     reason,
     request::PackedRequest,
@@ -82,6 +83,7 @@ impl Peer for PeerApi {
         if let Some(lost) = first.lost_entry {
             return Err(self.stop_for_lost_entry(from, lost.index));
         }
+        self.process.peers.common.note_call_by_leader();
         let api = self.clone();
         let (refuse, mut refusal) = oneshot::channel();
         let mut refuse = Some(refuse);
@@ -218,6 +220,7 @@ impl Peer for PeerApi {
         };
         let membership = self.group.raft.server_metrics().borrow_watched().membership_config.clone();
         let disk = self.group.disk_space.report();
+        let starting_at = self.process.peers.common.log_positions.own_at_start();
         let clock_ns = self.process.clock_skew.read().time_ns;
         Ok(Response::new(DigestsReply {
             digests,
@@ -228,6 +231,7 @@ impl Peer for PeerApi {
             pendings_max: disk.pendings_max,
             events_max: disk.events_max,
             durable_index: self.group.snapshots.durable_index(),
+            log_position: starting_at.unwrap_or_else(|| self.group.log_stats.durable_position()),
         }))
     }
 
@@ -310,6 +314,15 @@ impl Peer for PeerApi {
         self.must_lead()?;
         let recorded = self.group.administration.record_for(from, request.command, deadline).await;
         recorded.map(Response::new).map_err(to_status)
+    }
+
+    async fn supersede(&self, request: Request<SupersedeRequest>) -> Result<Response<SupersedeReply>, Status> {
+        let deadline = self.deadline(&request);
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
+        self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
+        self.group.recovery_guard.arm(request.accepts_data_loss, deadline).await.map_err(to_status)?;
+        Ok(Response::new(SupersedeReply {}))
     }
 }
 

@@ -35,7 +35,7 @@ use jangbu_raft_store::{
     StateReader,
     control::{
         MONITORED_BACKUPS_MAX, NOTE_DONE, TEXT_BYTES_MAX, VERSION_WITH_ADMIN, backup_note, check_fields, forget_note,
-        monitor_note,
+        lost_history_name, monitor_note,
     },
 };
 use prost::Message as _;
@@ -203,11 +203,10 @@ impl Administration {
         location: &str,
         deadline: Instant,
     ) -> Result<(), CallError> {
-        let monitored = self.state.monitored_backups();
-        if monitored.iter().any(|backup| backup.location == location) {
+        if self.monitored_name(location).is_some() {
             return Ok(());
         }
-        if monitored.len() >= MONITORED_BACKUPS_MAX {
+        if self.state.monitored_backups().len() >= MONITORED_BACKUPS_MAX {
             let message = format!(
                 "the cluster already monitors {MONITORED_BACKUPS_MAX} continuous backups; run `jangbu backup forget` \
                  for one that was retired"
@@ -228,13 +227,36 @@ impl Administration {
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
         self.reader.check(deadline).await?;
-        let monitored: Vec<String> = self.state.monitored_backups().into_iter().map(|backup| backup.location).collect();
-        if !monitored.iter().any(|known| known == location) {
+        let Some(name) = self.monitored_name(location) else {
+            let monitored = self.state.monitored_backups();
+            let monitored: Vec<String> = monitored.into_iter().map(|backup| backup.location).collect();
             let known = if monitored.is_empty() { "none".into() } else { monitored.join(", ") };
             let message = format!("location: no continuous backup is monitored there; the monitored ones are: {known}");
             return Err(CallError::precondition(reason::REFUSED, message));
+        };
+        self.record(caller, forget_note(&name), deadline).await
+    }
+
+    /// Records that a backup has entries which the cluster has lost. Every node reports that until an operator forgets
+    /// the backup. Blocks on a quorum.
+    pub async fn record_lost_history(
+        &self,
+        caller: &Actor,
+        location: &str,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        self.reader.check(deadline).await?;
+        if self.monitored_name(location).is_some_and(|name| name == location) {
+            self.record(caller, forget_note(location), deadline).await?;
         }
-        self.record(caller, forget_note(location), deadline).await
+        // The backup can't be continued, so none of this cluster's entries counts as stored in it.
+        self.monitor_backup(caller, 0, &lost_history_name(location), deadline).await
+    }
+
+    /// Returns the name under which a backup's location is monitored, if it is.
+    fn monitored_name(&self, location: &str) -> Option<String> {
+        let mut names = self.state.monitored_backups().into_iter().map(|backup| backup.location);
+        names.find(|name| name == location || *name == lost_history_name(location))
     }
 
     /// Records an action that is done by other means, here or at the leader. While there is no leader, retries for up
@@ -323,6 +345,13 @@ impl Administration {
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
         self.change(caller, Command::ChangeSuspension(change), deadline).await
+    }
+
+    /// Fails if the state would refuse a change of the suspension.
+    pub fn check_suspension_change(&self, caller: &Actor, change: &ChangeSuspension) -> Result<(), CallError> {
+        let command = self.command(caller, Command::ChangeSuspension(change.clone()));
+        check_fields(&command)?;
+        self.state.check_admin(&command).map_err(|refused| CallError::precondition(reason::REFUSED, refused))
     }
 
     /// Proposes a change of tokens, quotas or the suspension, unless the state refuses it. Runs on the leader, and

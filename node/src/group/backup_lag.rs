@@ -27,7 +27,9 @@ use jangbu_proto::{
     batch::{Batch, Kind},
     cluster::v1::{AdminCommand, ContinuousBackup, MonitoredBackup, admin_command},
 };
-use jangbu_raft_store::{Command, Entry, LogStore, StateReader, panics::poisoned, type_config::decode_entry};
+use jangbu_raft_store::{
+    Command, Entry, LogStore, StateReader, control::lost_history_location, panics::poisoned, type_config::decode_entry,
+};
 use openraft::EntryPayload;
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
@@ -87,8 +89,9 @@ impl BackupLag {
 
     /// Returns the lag of each continuous backup at log time `now`.
     pub fn continuous(&self, now: u64) -> Vec<ContinuousBackup> {
-        let describe = |(location, backup): (&String, &Continuous)| ContinuousBackup {
-            location: location.clone(),
+        let describe = |(name, backup): (&String, &Continuous)| ContinuousBackup {
+            location: lost_history_location(name).unwrap_or(name).to_owned(),
+            has_lost_history: lost_history_location(name).is_some(),
             lag_s: backup.search.age(now).as_secs(),
             is_reporting: backup.reported_at.is_some_and(|at| at.elapsed() < REPORTING_FOR),
         };

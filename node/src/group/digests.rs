@@ -29,6 +29,7 @@ use jangbu_proto::{
 use jangbu_raft_store::{DigestHistory, Raft, StateReader, type_config::StoredMembership};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Status};
 
 use crate::{
     clock_skew::ClockSkew,
@@ -38,7 +39,7 @@ use crate::{
     },
     identity::hex,
     metrics::Metrics,
-    peers::{Peers, Purpose},
+    peers::{Peers, Purpose, envelope},
 };
 
 const ASK_LIMIT: Duration = Duration::from_secs(2);
@@ -73,6 +74,7 @@ impl Digests {
         let mut reported = BTreeMap::new();
         let mut offsets = BTreeMap::new();
         let mut disks = BTreeMap::new();
+        let mut log_positions = BTreeMap::new();
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let polled = polled_members(&self.peers, &membership);
         let asked = Instant::now();
@@ -81,6 +83,7 @@ impl Digests {
             replies.push(async move { (id, ask(&self.peers, *id, node, false).await) });
         }
         while let Some((id, reply)) = replies.next().await {
+            log_positions.extend(reply.as_ref().map(|reply| (*id, reply.log_position)));
             if let Some(reply) = reply
                 && members.contains_key(id)
             {
@@ -98,6 +101,7 @@ impl Digests {
 
         self.clock_skew.judge(clock, &offsets, members.len());
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        self.peers.common.log_positions.remember(&polled, &log_positions);
         self.disk_space.judge(disks, membership.membership().get_joint_config());
         // So that log time goes on from here if this node becomes leader.
         self.clock_skew.reach(self.state.head().last_timestamp);
@@ -152,17 +156,18 @@ pub async fn ask_for_history(peers: &Peers, id: u64, node: &NodeInfo) -> Option<
 
 /// Asks a peer for its digests. Returns `None` unless the peer responds in time.
 pub async fn ask(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -> Option<DigestsReply> {
+    call(peers, id, node, with_history).await?.ok()
+}
+
+/// Calls `Digests`, and returns the reply or the error. Returns `None` if neither arrives in time.
+pub async fn call(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -> Option<Result<DigestsReply, Status>> {
     let link = peers.link(id, node, Purpose::Control);
-    let request = DigestsRequest { envelope: Some(link.envelope()), with_history };
+    // A peer that is starting reads only the header (`api/starting.rs`).
+    let request =
+        envelope::in_header(&link.envelope(), DigestsRequest { envelope: Some(link.envelope()), with_history });
     let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;
-    match reply {
-        Ok(reply) => Some(reply.into_inner()),
-        Err(status) => {
-            // Learners send no other requests: a refusal here is how a removed one learns of its removal.
-            link.note_refusal(&status);
-            None
-        }
-    }
+    // Learners send no other requests: a refusal here is how a removed one learns of its removal.
+    Some(reply.map(Response::into_inner).inspect_err(|status| link.note_refusal(status)))
 }
 
 /// Returns the digests of a reply by log index, or `None` if one of them has the wrong length.

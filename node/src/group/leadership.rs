@@ -3,6 +3,10 @@
 //! One task reduces openraft's metrics to a [`Leadership`], which changes only with the term, the leader or the
 //! leader's details. Other tasks watch that value, so unrelated changes in the metrics don't wake them.
 //!
+//! Invariants
+//! * Another node counts as the leader only once a leader has called this node since it started. A clone of a node at
+//!   another address is never called, so it forwards nothing to the cluster that it was cloned from.
+//!
 //! Not here: whether that leader still leads, which only a quorum can confirm (`read_index.rs`, `write/proposer.rs`).
 
 use std::sync::{Arc, atomic::Ordering};
@@ -55,14 +59,25 @@ impl Leadership {
 }
 
 /// Starts a task that publishes each change of the leadership to the returned receiver, and keeps `term` current.
-pub fn watch(raft: &Raft, node_metrics: Arc<Metrics>, term: Term, tasks: &Tasks) -> watch::Receiver<Leadership> {
+pub fn watch(
+    raft: &Raft,
+    mut was_called: watch::Receiver<bool>,
+    node_metrics: Arc<Metrics>,
+    term: Term,
+    tasks: &Tasks,
+) -> watch::Receiver<Leadership> {
     let mut metrics = raft.server_metrics();
-    let first = read(&metrics);
+    let first = read(&metrics, *was_called.borrow());
     term.store(first.term, Ordering::Relaxed);
     let (sender, receiver) = watch::channel(first);
     tasks.spawn(async move {
-        while metrics.changed().await.is_ok() {
-            let now = read(&metrics);
+        loop {
+            tokio::select! {
+                biased;
+                changed = metrics.changed() => if changed.is_err() { return },
+                Ok(()) = was_called.changed() => {}
+            }
+            let now = read(&metrics, *was_called.borrow());
             term.store(now.term, Ordering::Relaxed);
             sender.send_if_modified(|before| {
                 let changed = *before != now;
@@ -86,10 +101,10 @@ pub async fn known(leadership: &mut watch::Receiver<Leadership>, deadline: Insta
     timeout_at(deadline, known).await.ok()?.ok().map(|leadership| leadership.route())
 }
 
-fn read(metrics: &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>) -> Leadership {
+fn read(metrics: &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>, was_called: bool) -> Leadership {
     // The borrow blocks the Raft core: copy what is needed and release it.
     let metrics = metrics.borrow_watched();
-    let leader = metrics.current_leader.and_then(|id| {
+    let leader = metrics.current_leader.filter(|id| was_called || *id == metrics.id).and_then(|id| {
         let node = metrics.membership_config.membership().get_node(&id)?;
         Some((id, node.clone()))
     });

@@ -1,15 +1,16 @@
-//! Stops this node when it learns that it was removed from the cluster, or that its cluster was *superseded*: replaced
-//! by a new cluster in a disaster recovery.
+//! Stops this node when it learns that it was removed from the cluster, that it has started on an old copy of its disk
+//! (`peers/log_positions.rs`), or that its cluster was *superseded*: replaced by a new cluster in a disaster recovery.
 //!
 //! A removed node may never see its removal in its own log, because the leader stops sending it entries. When the node
 //! next calls a peer, for example to request a vote, the peer refuses and returns the committed membership that
 //! excludes the node. The node then exits. It also exits if it applies its own removal.
 //!
-//! A recovery gives the recovered nodes a new cluster id. They refuse calls from the old cluster, and the refusal names
-//! the cluster that was superseded. A running node of the old cluster gets that refusal no later than its next poll of
-//! the members (`digests.rs`). A node that is starting polls the members before it takes part in Raft
-//! ([`ask_before_start`]). Otherwise two nodes of the old cluster could form a quorum and acknowledge a payment before
-//! they learn of the recovery.
+//! A recovery gives the survivor a new cluster id, so it refuses calls from the old cluster. Once an operator has allowed
+//! writes (`pending_recovery.rs`), the refusal names the cluster that was superseded. A running node of the old cluster
+//! gets that refusal no later than its next poll of the members (`digests.rs`).
+//!
+//! A node that is starting polls the members before it takes part in Raft ([`ask_before_start`]). Otherwise two nodes
+//! could form a quorum and acknowledge a payment before they learn that they must stop.
 //!
 //! Invariants
 //! * A notice of removal stops this node only if it comes from the same cluster, and cites a committed membership that
@@ -20,22 +21,22 @@
 //!
 //! Not here: where the notices come from (`peers/envelope.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use jangbu_proto::{cluster::v1::StopNotice, entry::NodeInfo};
+use jangbu_proto::{cluster::v1::StopNotice, entry::NodeInfo, reason};
 use jangbu_raft_store::{LogId, Raft, StateReader, type_config::StoredMembership};
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::mpsc,
     time::{MissedTickBehavior, interval, sleep, timeout},
 };
+use tonic::Code;
 
 use crate::{
     error::NodeError,
     group::digests,
-    identity::Identity,
-    peers::{PeerNotice, Peers, convert},
+    peers::{Common, PeerNotice, Peers, convert},
 };
 
 /// How often a node checks that it is still in the membership that it has applied. Long enough for the response of a
@@ -45,7 +46,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 pub struct NoticeHandler {
     pub raft: Raft,
     pub state: StateReader,
-    pub identity: Arc<Identity>,
+    pub peers: Arc<Common>,
     pub notices: mpsc::Receiver<PeerNotice>,
     /// The channel that ends the process with an error.
     pub end: mpsc::UnboundedSender<NodeError>,
@@ -62,7 +63,10 @@ impl NoticeHandler {
             let cause = tokio::select! {
                 biased;
                 notice = self.notices.recv() => match notice {
-                    Some(notice) => self.cause_to_stop(&notice),
+                    Some(notice) => {
+                        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+                        cause_to_stop(&self.peers, &notice, &membership)
+                    }
                     None => return,
                 },
                 _ = ticks.tick() => {
@@ -71,6 +75,7 @@ impl NoticeHandler {
                 }
             };
             if let Some(cause) = cause {
+                fence_if_rolled_back(&self.state, &cause);
                 // Without a receiver the process is ending anyway.
                 let _ = self.end.send(cause);
                 return;
@@ -78,26 +83,17 @@ impl NoticeHandler {
         }
     }
 
-    fn cause_to_stop(&self, received: &PeerNotice) -> Option<NodeError> {
-        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let cluster_id = self.identity.cluster_id();
-        if proves_removal(&received.notice, cluster_id, membership.log_id().as_ref()) {
-            let how = format!("reported by node {}", received.by);
-            return Some(NodeError::Removed { node: self.identity.node_id, how });
-        }
-        supersession(received, cluster_id, &membership)
-    }
-
     fn removal_in_own_log(&self) -> Option<NodeError> {
-        let node = self.identity.node_id;
+        let node = self.peers.identity.node_id;
         self.state.removed(node).map(|_| NodeError::Removed { node, how: "found in its own log".into() })
     }
 
     /// Warns once if this node's address differs from the one that the membership records for it.
     fn check_address(&mut self) {
         let metrics = self.raft.server_metrics();
-        let known = metrics.borrow_watched().membership_config.membership().get_node(&self.identity.node_id).cloned();
-        let now = &self.identity.info.peer_address;
+        let known =
+            metrics.borrow_watched().membership_config.membership().get_node(&self.peers.identity.node_id).cloned();
+        let now = &self.peers.identity.info.peer_address;
         let moved = known.as_ref().is_some_and(|known| known.peer_address != *now);
         if moved && !self.moved {
             let known = known.map(|known| known.peer_address);
@@ -111,8 +107,8 @@ impl NoticeHandler {
     }
 }
 
-/// Asks the other voters and learners whether this node's cluster was superseded, and fails if one of them says so.
-/// Blocks until all of them have responded, but at most for one election timeout.
+/// Asks the other voters and learners whether this node must stop, and fails if one of them says so. Blocks until all
+/// of them have responded, but at most for one election timeout.
 ///
 /// `notices` must receive the notices of `peers`.
 pub async fn ask_before_start(
@@ -123,24 +119,60 @@ pub async fn ask_before_start(
     let timings = &peers.common.timings;
     // A member is asked again after a failure, because the network may still be coming up.
     let ask = async |(id, node): (u64, NodeInfo)| {
-        while digests::ask(peers, id, &node, false).await.is_none() {
+        while !responds(peers, id, &node).await {
             sleep(timings.heartbeat).await;
         }
     };
     let all_responded = join_all(digests::polled_members(peers, membership).into_iter().map(ask));
-    let superseded = async {
-        loop {
-            let received = notices.recv().await?;
-            if let Some(cause) = supersession(&received, peers.common.identity.cluster_id(), membership) {
-                return Some(cause);
+    let mut asking = pin!(timeout(timings.election_max, all_responded));
+    let mut is_asking = true;
+    loop {
+        // The last response may bring a notice, so the queue is emptied before this function returns.
+        tokio::select! {
+            biased;
+            Some(received) = notices.recv() => {
+                if let Some(cause) = cause_to_stop(&peers.common, &received, membership) {
+                    return Err(cause);
+                }
             }
+            _ = &mut asking, if is_asking => {
+                is_asking = false;
+                notices.close();
+            }
+            else => return Ok(()),
         }
-    };
-    tokio::select! {
-        biased;
-        Some(cause) = superseded => Err(cause),
-        _ = timeout(timings.election_max, all_responded) => Ok(()),
     }
+}
+
+/// Polls a member, and returns whether it has responded. A refusal is a response, and any notice in it is passed on.
+async fn responds(peers: &Peers, id: u64, node: &NodeInfo) -> bool {
+    match digests::call(peers, id, node, false).await {
+        Some(Ok(_)) => true,
+        Some(Err(status)) => {
+            status.code() == Code::PermissionDenied || reason::details(&status).reason == reason::NOT_READY
+        }
+        None => false,
+    }
+}
+
+/// Keeps this node from ever starting again if a rollback of its disk is the cause of its stop. Blocks on the disk.
+pub fn fence_if_rolled_back(state: &StateReader, cause: &NodeError) {
+    if let NodeError::RolledBack(reason) = cause {
+        state.fence(reason.clone());
+    }
+}
+
+/// Returns the error with which this node stops, if a notice proves that it must.
+fn cause_to_stop(peers: &Common, received: &PeerNotice, membership: &StoredMembership) -> Option<NodeError> {
+    let PeerNotice { by, notice } = received;
+    let cluster_id = peers.identity.cluster_id();
+    if proves_removal(notice, cluster_id, membership.log_id().as_ref()) {
+        return Some(NodeError::Removed { node: peers.identity.node_id, how: format!("reported by node {by}") });
+    }
+    if let Some(reason) = peers.log_positions.rollback(*by, notice.log_position, membership) {
+        return Some(NodeError::RolledBack(reason));
+    }
+    supersession(received, cluster_id, membership)
 }
 
 /// Returns the error with which this node stops, if a notice proves that its cluster was superseded.

@@ -27,9 +27,9 @@
 //! Invariants
 //! * On a stream, the caller is checked again for every message.
 //! * With TLS, the caller has proved that it is the node named in the envelope (`api/authentication.rs`).
-//! * A disaster recovery creates a new cluster that supersedes the old one. When a node of the new cluster refuses a
-//!   non-member, the error lists the ids of the superseded clusters. A caller that finds its own cluster in that list
-//!   knows that it must stop.
+//! * When the survivor of a disaster recovery refuses a non-member, the error lists the ids of the clusters that it has
+//!   superseded. A caller that finds its own cluster in that list knows that it must stop.
+//! * A Raft RPC is refused if it shows that either node has started on an old copy of its disk (`log_positions.rs`).
 //! * A new node joins a cluster only when that cluster calls it with an envelope that contains the new node's current
 //!   incarnation.
 //! * A node whose directory was wiped can't rejoin under its old id, and exits with an error that says so. It has
@@ -54,7 +54,9 @@ use tonic::{
     metadata::{MetadataMap, MetadataValue},
 };
 
-use super::{GROUP, convert::log_id_to_wire, newcomers::Newcomers};
+use super::{
+    Common, GROUP, convert::log_id_to_wire, log_positions::LogPositions, newcomers::Newcomers, old_nodes::OldNodeCalls,
+};
 use crate::{
     error::{CallError, NodeError, Reason},
     identity::{Identity, hex},
@@ -87,11 +89,49 @@ pub fn of_header(metadata: &MetadataMap) -> Result<Envelope, Malformed> {
     envelope.ok_or_else(|| Malformed::new(HEADER, "is missing, or isn't an envelope"))
 }
 
+/// Refuses a caller that must stop, as far as a node can tell before its Raft instance runs.
+pub fn check_while_starting(peers: &Common, caller: PeerIdentity, envelope: &Envelope) -> Result<(), CallError> {
+    let envelope = Claim::read(Some(envelope))?;
+    caller.check_is(envelope.from_node)?;
+    check_cluster(&peers.identity, &envelope)?;
+    check_callers_log(&peers.identity, &peers.log_positions, &envelope)
+}
+
+fn check_cluster(identity: &Identity, envelope: &Claim) -> Result<(), CallError> {
+    if identity.cluster_id() == Some(envelope.cluster_id) {
+        return Ok(());
+    }
+    let message = format!("a node in cluster {} called a node in another cluster", hex(&envelope.cluster_id));
+    Err(CallError::PeerRefused { reason: reason::WRONG_CLUSTER, message, notice: notice_of(identity).into() })
+}
+
+/// Refuses a starting caller whose log is shorter than it has reported before.
+fn check_callers_log(identity: &Identity, positions: &LogPositions, envelope: &Claim) -> Result<(), CallError> {
+    let log_position = positions.of_peer(envelope.from_node, &envelope.from_incarnation);
+    if envelope.from_log_position == 0 || envelope.from_log_position >= log_position {
+        return Ok(());
+    }
+    let message = format!("node {} has started on an old copy of its data directory", envelope.from_node);
+    let notice = StopNotice { log_position, ..notice_of(identity) };
+    Err(CallError::PeerRefused { reason: reason::WRONG_INCARNATION, message, notice: notice.into() })
+}
+
+/// Returns the notice that every refused node gets. It stops only the nodes of a superseded cluster.
+fn notice_of(identity: &Identity) -> StopNotice {
+    StopNotice {
+        cluster_id: identity.cluster_id().map(|id| id.to_vec()).unwrap_or_default().into(),
+        predecessor_cluster_ids: identity.predecessor_ids(),
+        ..StopNotice::default()
+    }
+}
+
 pub struct EnvelopeCheck {
     identity: Arc<Identity>,
+    log_positions: Arc<LogPositions>,
     raft: Raft,
     reader: StateReader,
     pub newcomers: Arc<Newcomers>,
+    pub old_node_calls: Arc<OldNodeCalls>,
     /// An error that is sent here ends the process.
     end: mpsc::UnboundedSender<NodeError>,
 }
@@ -125,16 +165,21 @@ struct Claim {
     from_incarnation: [u8; 16],
     to_node: u64,
     to_incarnation: [u8; 16],
+    from_log_position: u64,
+    to_log_position: u64,
 }
 
 impl EnvelopeCheck {
-    pub fn new(
-        identity: Arc<Identity>,
-        raft: Raft,
-        reader: StateReader,
-        end: mpsc::UnboundedSender<NodeError>,
-    ) -> Self {
-        Self { identity, raft, reader, newcomers: Arc::default(), end }
+    pub fn new(peers: &Common, raft: Raft, reader: StateReader, end: mpsc::UnboundedSender<NodeError>) -> Self {
+        Self {
+            identity: peers.identity.clone(),
+            log_positions: peers.log_positions.clone(),
+            raft,
+            reader,
+            newcomers: Arc::default(),
+            old_node_calls: Arc::new(OldNodeCalls::new(peers.identity.pending_recovery().as_ref())),
+            end,
+        }
     }
 
     /// Returns the caller's node id, or an error unless it is a member.
@@ -161,7 +206,19 @@ impl EnvelopeCheck {
         self.check_receiver(&envelope)?;
         self.check_replica(envelope.from_node)?;
         self.check_incarnation(envelope.from_node, &envelope.from_incarnation)?;
+        self.check_own_log(&envelope)?;
+        check_callers_log(&self.identity, &self.log_positions, &envelope)?;
         Ok(envelope.from_node)
+    }
+
+    /// Fences this node if the caller remembers a longer log than the one with which this node has started.
+    fn check_own_log(&self, envelope: &Claim) -> Result<(), CallError> {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let Some(cause) = self.log_positions.rollback(envelope.from_node, envelope.to_log_position, &membership) else {
+            return Ok(());
+        };
+        self.reader.fence(cause.clone());
+        Err(CallError::unavailable(reason::FENCED, cause))
     }
 
     /// Refuses `Identify` to a caller that may not make Raft's calls. The response reveals this node's incarnation,
@@ -231,10 +288,7 @@ impl EnvelopeCheck {
 
     /// Checks that the call is for this node's cluster and incarnation.
     fn check_receiver(&self, envelope: &Claim) -> Result<(), CallError> {
-        if self.identity.cluster_id() != Some(envelope.cluster_id) {
-            let message = format!("a node in cluster {} called a node in another cluster", hex(&envelope.cluster_id));
-            return Err(self.refuse_outsider(reason::WRONG_CLUSTER, message, None));
-        }
+        check_cluster(&self.identity, envelope).inspect_err(|_| self.old_node_calls.note(envelope.from_node))?;
         if envelope.to_incarnation != self.identity.info.incarnation {
             let message = format!("the call is for another incarnation of node {}", self.identity.node_id);
             return Err(CallError::denied(reason::WRONG_INCARNATION, message));
@@ -283,6 +337,7 @@ impl EnvelopeCheck {
     /// Returns the error for a caller that isn't a member. If the caller's removal is committed, the error includes the
     /// proof, so that the caller can end its process.
     fn not_a_member(&self, node: u64) -> CallError {
+        self.old_node_calls.note(node);
         let removed_by = self.reader.removed(node);
         let message = match removed_by {
             Some(_) => format!("node {node} was removed from the cluster"),
@@ -293,11 +348,7 @@ impl EnvelopeCheck {
 
     /// Returns the error for a caller from outside this cluster, with the notice that may tell it to stop.
     fn refuse_outsider(&self, reason: Reason, message: String, removed_by: Option<LogId>) -> CallError {
-        let notice = StopNotice {
-            cluster_id: self.identity.cluster_id().map(|id| id.to_vec()).unwrap_or_default().into(),
-            removed_by: removed_by.as_ref().map(log_id_to_wire),
-            predecessor_cluster_ids: self.identity.predecessor_ids(),
-        };
+        let notice = StopNotice { removed_by: removed_by.as_ref().map(log_id_to_wire), ..notice_of(&self.identity) };
         CallError::PeerRefused { reason, message, notice: Box::new(notice) }
     }
 }
@@ -314,6 +365,8 @@ impl Claim {
             from_incarnation: bytes_16("envelope.from_incarnation", &envelope.from_incarnation)?,
             to_node: envelope.to_node,
             to_incarnation: bytes_16("envelope.to_incarnation", &envelope.to_incarnation)?,
+            from_log_position: envelope.from_log_position,
+            to_log_position: envelope.to_log_position,
         })
     }
 }

@@ -38,7 +38,11 @@ async fn lagging(cluster: &Cluster) -> Vec<bool> {
 }
 
 async fn report_everything(cluster: &Cluster, location: &str) {
-    let report = ReportBackupRequest { log_index: applied_index(cluster).await, location: location.into() };
+    let report = ReportBackupRequest {
+        log_index: applied_index(cluster).await,
+        location: location.into(),
+        has_lost_history: false,
+    };
     cluster.operator(1).await.report_backup(report).await.expect("it is noted");
 }
 

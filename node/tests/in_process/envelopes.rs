@@ -26,8 +26,8 @@ impl Cluster {
             from_node: from,
             from_incarnation: sender.node.unwrap().incarnation,
             to_node: to,
-            group: 0,
             to_incarnation: receiver.node.unwrap().incarnation,
+            ..Envelope::default()
         }
     }
 

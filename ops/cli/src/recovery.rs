@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod convert;
 pub mod new_node;
+pub mod old_cluster;
 mod old_formats;
 pub mod recover;
 pub mod skip_entry;

@@ -39,6 +39,8 @@ pub struct Health {
     /// soon. They don't make the cluster unhealthy.
     pub warnings: Vec<String>,
     pub suspension: Suspension,
+    /// Whether a recovery has created the cluster, and no operator has allowed writes yet.
+    is_recovery_pending: bool,
 }
 
 impl Health {
@@ -54,7 +56,11 @@ impl Health {
         let with_lost_entries: BTreeSet<u64> =
             statuses(nodes).flat_map(|status| status.members_with_lost_entries.iter().copied()).collect();
         let suspension = newest.suspension.clone();
-        let mut problems = Vec::from_iter(suspended_writes_problem(&suspension));
+        let is_recovery_pending = newest.is_recovery_pending;
+        let mut problems = match is_recovery_pending {
+            true => vec![pending_recovery_problem(nodes)],
+            false => Vec::from_iter(suspended_writes_problem(&suspension)),
+        };
         problems.extend(outages::find(nodes).into_iter().map(|outage| outage.description));
         problems.extend(with_lost_entries.iter().copied().map(lost_entries_problem));
         problems.extend(absence_problems(nodes));
@@ -107,6 +113,7 @@ impl Health {
             read_replicas: newest.read_replicas.len(),
             warnings,
             suspension,
+            is_recovery_pending,
         }
     }
 
@@ -131,8 +138,11 @@ impl Health {
                 .advise(no_leader_advice(self.quorum_margin)));
         }
         if self.suspension.writes_suspended && self.problems.len() == 1 {
-            return Err(Failure::new(Kind::Unhealthy, "writes are suspended")
-                .advise("when the applications may write again, run: jangbu resume writes"));
+            let advice = match self.is_recovery_pending {
+                true => "finish or abandon the recovery: see docs/operating/recovery.md",
+                false => "when the applications may write again, run: jangbu resume writes",
+            };
+            return Err(Failure::new(Kind::Unhealthy, "writes are suspended").advise(advice));
         }
         if self.healthy != Some(true) {
             return Err(Failure::new(Kind::Unhealthy, format!("{} problem(s)", self.problems.len()))
@@ -236,6 +246,21 @@ fn suspended_writes_problem(suspension: &Suspension) -> Option<String> {
         writers => format!(", except for {}", writers.join(", ")),
     };
     Some(format!("writes are suspended{exceptions}; to resume them, run: jangbu resume writes"))
+}
+
+fn pending_recovery_problem(nodes: &[Node]) -> String {
+    let calling = statuses(nodes).flat_map(|status| &status.calling_old_node_ids);
+    let calling: Vec<String> = calling.map(ToString::to_string).collect();
+    if calling.is_empty() {
+        return "writes are suspended after a recovery; if the old cluster is lost, run `jangbu resume writes`, which \
+                stops it permanently"
+            .into();
+    }
+    format!(
+        "writes are suspended after a recovery, but the old cluster's node(s) {} are running; if a majority of its \
+         voters can run, abandon the recovery",
+        calling.join(", ")
+    )
 }
 
 fn suspended_identity_warning(identity: &str) -> String {

@@ -343,6 +343,11 @@ pub struct NodeStatus {
     pub expiring_client_certificates: Vec<v1::ExpiringCertificate>,
     #[serde(skip)]
     pub continuous_backups: Vec<v1::ContinuousBackup>,
+    /// Whether a recovery has created the node's cluster, and no operator has allowed writes yet.
+    pub is_recovery_pending: bool,
+    /// The nodes of the old cluster that are calling this survivor of a pending recovery.
+    #[serde(skip)]
+    pub calling_old_node_ids: Vec<u64>,
 }
 
 /// What an operator has suspended.
@@ -492,6 +497,8 @@ impl From<StatusReply> for NodeStatus {
             lockouts: reply.lockouts,
             expiring_client_certificates: reply.expiring_client_certificates,
             continuous_backups: reply.continuous_backups,
+            is_recovery_pending: reply.pending_recovery.is_some(),
+            calling_old_node_ids: reply.calling_old_node_ids,
         }
     }
 }
@@ -635,13 +642,22 @@ fn common_cluster_id(answers: &Answers) -> Result<Option<String>, Failure> {
         .advise("specify nodes from a single cluster"))
 }
 
-/// Returns the id of the cluster that most of the nodes belong to, among the clusters that no node has superseded.
+/// Returns the id of the cluster that most of the nodes belong to, among the clusters that no other takes precedence
+/// over. A recovered cluster takes precedence over its old one, unless the recovery is pending and the old cluster has a
+/// quorum.
 fn main_cluster_id(answers: &Answers) -> Option<String> {
     let statuses = || answers.values().flatten();
     let is_superseded = |id| statuses().any(|status| status.predecessor_cluster_ids.contains(id));
+    let is_serving = |id| !is_superseded(id) && statuses().any(|status| status.cluster_id == id && has_quorum(status));
+    let mut outranked = BTreeSet::new();
+    for recovery in statuses().filter_map(|status| status.pending_recovery.as_ref()) {
+        for old_id in recovery.old_clusters.iter().map(|old| &old.cluster_id) {
+            outranked.insert(if is_serving(old_id) { &recovery.cluster_id } else { old_id });
+        }
+    }
     let nodes_count = |id| statuses().filter(|status| status.cluster_id == id).count();
     let ids = statuses().map(|status| &status.cluster_id).filter(|id| !id.is_empty());
-    ids.max_by_key(|id| (!is_superseded(*id), nodes_count(*id))).map(|id| text::hex(id))
+    ids.max_by_key(|id| (!is_superseded(*id), !outranked.contains(id), nodes_count(*id))).map(|id| text::hex(id))
 }
 
 /// Returns the status, unless it comes from a node of another cluster than `cluster_id`. The member at that address
@@ -651,7 +667,8 @@ fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> R
     if its_id.is_empty() || cluster_id.is_none_or(|id| id == its_id) {
         return Ok(status);
     }
-    Err(Failure::new(Kind::Unavailable, format!("the node at {address} {OF_ANOTHER_CLUSTER}, {its_id}")))
+    let origin = if status.pending_recovery.is_some() { ", of a recovery that can still be abandoned" } else { "" };
+    Err(Failure::new(Kind::Unavailable, format!("the node at {address} {OF_ANOTHER_CLUSTER}, {its_id}{origin}")))
 }
 
 /// Replaces a node's status with an error if the node is in no cluster but has a member's id, as a wiped node has.

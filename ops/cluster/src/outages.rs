@@ -163,11 +163,23 @@ fn lagging_backups(nodes: &[Node]) -> Vec<Outage> {
         let backup = backups.entry(&reported.location).or_insert_with(|| reported.clone());
         backup.lag_s = backup.lag_s.min(reported.lag_s);
         backup.is_reporting |= reported.is_reporting;
+        backup.has_lost_history |= reported.has_lost_history;
     }
-    backups.values().filter(|backup| backup.lag_s > BACKUP_LAG_S_MAX).map(backup_outage).collect()
+    backups
+        .values()
+        .filter(|backup| backup.has_lost_history || backup.lag_s > BACKUP_LAG_S_MAX)
+        .map(backup_outage)
+        .collect()
 }
 
-fn backup_outage(ContinuousBackup { location, lag_s, is_reporting }: &ContinuousBackup) -> Outage {
+fn backup_outage(ContinuousBackup { location, lag_s, is_reporting, has_lost_history }: &ContinuousBackup) -> Outage {
+    if *has_lost_history {
+        let description = format!(
+            "the cluster has lost history: the backup at {location} has entries that the cluster no longer has; run \
+             `jangbu suspend writes`, and see docs/operating/recovery.md"
+        );
+        return Outage { kind: OutageKind::BackupBehind, description };
+    }
     let cause = if *is_reporting {
         "it is running, so check its log and its storage".to_owned()
     } else {
@@ -244,7 +256,7 @@ mod tests {
             let found = problems(|status| {
                 let lag_s = lags_s[status.node_id as usize - 1];
                 status.continuous_backups =
-                    vec![ContinuousBackup { location: "/b".into(), lag_s, is_reporting: false }];
+                    vec![ContinuousBackup { location: "/b".into(), lag_s, ..ContinuousBackup::default() }];
                 status.ready = status.node_id == 1 || is_second_ready;
             });
             found.iter().any(|problem| problem.contains("jangbu backup forget /b"))

@@ -23,6 +23,26 @@ const NOTE_FORGET: &str = "backup forget";
 /// The most continuous backups that a cluster monitors. Each of them adds series to the metrics.
 pub const MONITORED_BACKUPS_MAX: usize = 8;
 
+/// The suffix of the name under which a location is monitored once its backup has entries that the cluster has lost.
+const LOST_HISTORY_SUFFIX: &str = " (lost history)";
+
+/// Returns the name under which a location is monitored after its backup has reported lost history.
+pub fn lost_history_name(location: &str) -> String {
+    format!("{location}{LOST_HISTORY_SUFFIX}")
+}
+
+/// Returns the location in a [`lost_history_name`], or `None` for any other name.
+pub fn lost_history_location(name: &str) -> Option<&str> {
+    name.strip_suffix(LOST_HISTORY_SUFFIX)
+}
+
+/// Returns the backups that are monitored after the audit note in the entry at `log_index`.
+pub fn monitored_after(monitored: &[MonitoredBackup], note: &Note, log_index: u64) -> Vec<MonitoredBackup> {
+    let mut backups = Backups { monitored: monitored.to_vec(), ..Backups::default() };
+    backups.apply(note, log_index, 0);
+    backups.monitored
+}
+
 /// Returns the audit note on a backup in `location` that reaches to entry `log_index`.
 pub fn backup_note(log_index: u64, location: &str) -> Note {
     Note {
@@ -75,7 +95,7 @@ impl Backups {
             (NOTE_BACKUP, Some((stored_index, location))) => self.record(location, stored_index, timestamp),
             (NOTE_MONITOR, Some((stored_index, location))) => self.monitor(location, stored_index, timestamp),
             (NOTE_FORGET, _) => self.monitored.retain(|backup| backup.location != note.detail),
-            // A location holds the backups of one cluster, and this is a new cluster.
+            // A new cluster's next notes name the backups that it keeps monitoring.
             (NOTE_RESTORE | NOTE_RECOVER, _) => self.monitored.clear(),
             _ => {}
         }
@@ -104,7 +124,7 @@ mod tests {
     use super::*;
 
     /// Returns the location and the stored index of each backup that is monitored after these notes.
-    fn monitored_after(notes: &[Note]) -> Vec<(String, u64)> {
+    fn monitored_after_all(notes: &[Note]) -> Vec<(String, u64)> {
         let mut backups = Backups::default();
         for note in notes {
             backups.apply(note, 100, 1);
@@ -115,21 +135,21 @@ mod tests {
     #[test]
     fn each_continuous_backup_has_its_own_progress() {
         let notes = [monitor_note(1, "b"), monitor_note(2, "a"), backup_note(7, "b"), backup_note(9, "nightly")];
-        assert_eq!(monitored_after(&notes), [("a".into(), 2), ("b".into(), 7)]);
+        assert_eq!(monitored_after_all(&notes), [("a".into(), 2), ("b".into(), 7)]);
     }
 
     #[test]
     fn a_backup_is_monitored_until_it_is_forgotten_or_the_cluster_is_replaced() {
         let restored = Note { action: NOTE_RESTORE.into(), ..forget_note("") };
         for ending in [forget_note("a"), restored] {
-            assert_eq!(monitored_after(&[monitor_note(1, "a"), ending]), []);
+            assert_eq!(monitored_after_all(&[monitor_note(1, "a"), ending]), []);
         }
-        assert_eq!(monitored_after(&[monitor_note(1, "a"), forget_note("b")]).len(), 1);
+        assert_eq!(monitored_after_all(&[monitor_note(1, "a"), forget_note("b")]).len(), 1);
     }
 
     #[test]
     fn the_number_of_monitored_backups_is_bounded() {
         let notes = Vec::from_iter((0..20).map(|number| monitor_note(1, &number.to_string())));
-        assert_eq!(monitored_after(&notes).len(), MONITORED_BACKUPS_MAX);
+        assert_eq!(monitored_after_all(&notes).len(), MONITORED_BACKUPS_MAX);
     }
 }

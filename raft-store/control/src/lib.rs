@@ -26,7 +26,8 @@ mod suspension;
 use std::collections::BTreeMap;
 
 pub use backups::{
-    MONITORED_BACKUPS_MAX, NOTE_BACKUP, NOTE_RECOVER, NOTE_RESTORE, backup_note, backup_of, forget_note, monitor_note,
+    MONITORED_BACKUPS_MAX, NOTE_BACKUP, NOTE_RECOVER, NOTE_RESTORE, backup_note, backup_of, forget_note,
+    lost_history_location, lost_history_name, monitor_note, monitored_after,
 };
 use jangbu_proto::{
     Malformed, audit_chain,

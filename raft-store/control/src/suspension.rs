@@ -40,6 +40,11 @@ impl Suspension {
         self.writes_suspended
     }
 
+    /// Returns whether writes are suspended without any exception.
+    pub fn refuses_all_writes(&self) -> bool {
+        self.writes_suspended && self.allowed_writers.is_empty()
+    }
+
     /// Returns whether all calls of this identity are refused.
     pub fn is_identity_suspended(&self, identity: &str) -> bool {
         self.suspended_identities.contains(identity)
@@ -159,7 +164,8 @@ mod tests {
     }
 
     fn suspend_writes_except(writers: &[&str]) -> Change {
-        Change::SuspendWrites(SuspendWrites { allowed_writers: writers.iter().map(|name| (*name).into()).collect() })
+        let allowed_writers = writers.iter().map(|name| (*name).into()).collect();
+        Change::SuspendWrites(SuspendWrites { allowed_writers, pending_recovery: None })
     }
 
     #[test]

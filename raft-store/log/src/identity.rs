@@ -22,7 +22,7 @@
 //!
 //! Invariants
 //! * A directory's node id and incarnation never change. Its cluster changes only in a disaster recovery
-//!   (`jangbu recover`), which creates a new cluster that *supersedes* the old cluster.
+//!   (`jangbu recover`), which creates a new cluster that can *supersede* the old cluster.
 //! * A directory can never be used in its old cluster again after it has been marked as superseded, or after a disaster
 //!   recovery has begun in it.
 //! * Two processes never have the same directory open at the same time.
@@ -30,8 +30,10 @@
 //! Not here: which nodes belong to the cluster (the membership is stored in the Raft log).
 
 mod open_file;
+mod side_files;
 
 use std::{
+    collections::BTreeMap,
     fmt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
@@ -40,6 +42,7 @@ use std::{
 use bytes::{Buf, BufMut};
 use jangbu_proto::phrases;
 pub(crate) use open_file::OpenIdentity;
+pub use side_files::SideFile;
 
 use crate::{
     error::StoreError,
@@ -103,6 +106,8 @@ struct Inner {
     /// The identity file as it is on disk, or `None` until the directory is initialized.
     file: Mutex<Option<IdentityFile>>,
     open_file: Arc<OpenIdentity>,
+    side_files: BTreeMap<SideFile, Vec<u8>>,
+    vfs: Arc<dyn Vfs>,
     _lock: Box<dyn Send + Sync>,
 }
 
@@ -136,9 +141,11 @@ impl DataDirectory {
             return Err(refused(&path, reason));
         }
 
-        let open_file = OpenIdentity::open(vfs, dir.into(), file.as_ref().map(encode));
+        // A directory without an identity is new, even if another node has left side files in it.
+        let side_files = if file.is_some() { side_files::read_all(&*vfs, dir) } else { BTreeMap::new() };
+        let open_file = OpenIdentity::open(vfs.clone(), dir.into(), file.as_ref().map(encode));
         let open_file = Arc::new(open_file.map_err(|error| StoreError::io("open", &path, error))?);
-        let inner = Inner { dir: dir.into(), node_id, file: Mutex::new(file), open_file, _lock: lock };
+        let inner = Inner { dir: dir.into(), node_id, file: Mutex::new(file), open_file, side_files, vfs, _lock: lock };
         Ok(Self(Arc::new(inner)))
     }
 
@@ -217,6 +224,14 @@ impl DataDirectory {
     /// Records that the cluster `successor` has superseded this directory's cluster. Blocks on a disk.
     pub fn mark_superseded(&self, successor: [u8; 16]) -> Result<(), StoreError> {
         self.write(IdentityFile { status: DirectoryStatus::Superseded { successor }, ..self.file() })
+    }
+
+    /// Adds clusters to those that this directory's cluster has superseded. Blocks on a disk.
+    pub fn add_predecessors(&self, cluster_ids: &[[u8; 16]]) -> Result<(), StoreError> {
+        let mut file = self.file();
+        file.predecessors.retain(|id| !cluster_ids.contains(id));
+        file.predecessors.extend(cluster_ids);
+        self.write(file)
     }
 
     /// Records that a recovery has begun, which keeps the log up to `last_index`. Blocks on a disk.

@@ -466,6 +466,11 @@ impl LogStats {
         self.0.memory().queue.end()
     }
 
+    /// Returns the position up to which the log is synced. It never decreases, even across a crash.
+    pub fn durable_position(&self) -> u64 {
+        self.0.memory().durable_end.position
+    }
+
     /// Returns the number of bytes that were not purged, and that a restart has to read.
     pub fn bytes_unpurged(&self) -> u64 {
         let memory = self.0.memory();

@@ -9,11 +9,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use jangbu_control::VERSION_MIN;
+use jangbu_control::{VERSION_MIN, monitored_after};
 use jangbu_proto::{
     Malformed,
     batch::{Batch, Kind},
-    cluster::v1::{AdminCommand, admin_command},
+    cluster::v1::{AdminCommand, MonitoredBackup, admin_command},
     entry::NodeInfo,
 };
 use jangbu_raft_log::type_config::{Command, Entry, LogId, StoredMembership};
@@ -29,6 +29,7 @@ pub struct Position {
     /// A log time, in nanoseconds since the Unix epoch, that precedes everything that later entries book.
     pub time: u64,
     pub(crate) version: u32,
+    pub(crate) monitored_backups: Arc<[MonitoredBackup]>,
     membership: Arc<StoredMembership>,
 }
 
@@ -41,11 +42,22 @@ pub struct History {
 
 impl History {
     /// Creates the history of a flushed state and the log `entries` that follow it. Returns `None` if both are empty.
-    pub fn new(state: &StateHeader, entries: &[Entry], committed: Option<LogId>) -> Result<Option<History>, Malformed> {
+    pub fn new(
+        state: &StateHeader,
+        monitored_backups: &[MonitoredBackup],
+        entries: &[Entry],
+        committed: Option<LogId>,
+    ) -> Result<Option<History>, Malformed> {
         let (base, entries) = match (state.applied, entries) {
             (Some(log_id), _) => {
-                let membership = Arc::new(state.membership.clone());
-                (Position { log_id, time: state.head.last_timestamp, version: state.version, membership }, entries)
+                let position = Position {
+                    log_id,
+                    time: state.head.last_timestamp,
+                    version: state.version,
+                    monitored_backups: monitored_backups.into(),
+                    membership: Arc::new(state.membership.clone()),
+                };
+                (position, entries)
             }
             // Every log of a cluster begins with the same entry, so that entry counts as committed.
             (None, [first, rest @ ..]) => (Position::first(first)?, rest),
@@ -125,7 +137,13 @@ impl History {
 
 impl Position {
     fn first(entry: &Entry) -> Result<Position, Malformed> {
-        let empty = Position { log_id: entry.log_id, time: 0, version: VERSION_MIN, membership: Arc::default() };
+        let empty = Position {
+            log_id: entry.log_id,
+            time: 0,
+            version: VERSION_MIN,
+            monitored_backups: Arc::default(),
+            membership: Arc::default(),
+        };
         empty.with(entry)
     }
 
@@ -151,7 +169,7 @@ impl Position {
                     Kind::Batch | Kind::Expiry => next.time = self.time.max(batch.time()),
                     Kind::Admin => {
                         next.time = self.time.max(batch.time());
-                        next.version = self.version.max(raised_version(batch.admin())?);
+                        next.apply(batch.admin())?;
                     }
                     // The time of a skipped entry has no effect.
                     Kind::Skipped => {}
@@ -160,15 +178,19 @@ impl Position {
         }
         Ok(next)
     }
-}
 
-/// Returns the cluster version that an administrative command asks for, or 0 if it asks for none.
-fn raised_version(command: &Bytes) -> Result<u32, Malformed> {
-    let command = AdminCommand::decode(&command[..]).map_err(|error| Malformed::new("admin", error.to_string()))?;
-    Ok(match command.command {
-        Some(admin_command::Command::RaiseVersion(raise)) => raise.version,
-        _ => 0,
-    })
+    /// Applies what an administrative command changes in a position.
+    fn apply(&mut self, command: &Bytes) -> Result<(), Malformed> {
+        let command = AdminCommand::decode(&command[..]).map_err(|error| Malformed::new("admin", error.to_string()))?;
+        match command.command {
+            Some(admin_command::Command::RaiseVersion(raise)) => self.version = self.version.max(raise.version),
+            Some(admin_command::Command::Note(note)) => {
+                self.monitored_backups = monitored_after(&self.monitored_backups, &note, self.log_id.index).into();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

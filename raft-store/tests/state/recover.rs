@@ -26,7 +26,7 @@ fn open_survivor(dir: &Path, accepts_lost_end: bool) -> Result<Survivor, Restore
 
 fn new_cluster() -> NewCluster {
     let note = AuditNote { actor: "anna".into(), action: "recover".into(), detail: String::new(), time: SECOND };
-    NewCluster { id: [8; 16], supersedes_old_cluster: true, note }
+    NewCluster { id: [8; 16], supersedes_old_cluster: true, old_backup: None, note }
 }
 
 /// Recovers a directory without a backup, and returns the last entry that was kept.

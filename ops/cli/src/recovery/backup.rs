@@ -70,7 +70,7 @@ backup with the cluster's record for this location, and fail if there is no reco
 
 Keeps everything from one full backup onwards: that backup, newer full backups and the log. If you specify both \
 options, the one that retains more applies. Run `test-restore` first. Unlike `run`, this command needs permission to \
-delete objects.")]
+delete objects. It refuses the location of another cluster than the one at --endpoints.")]
     Prune(prune::Arguments),
     /// Restore a backup into the data directory of a new cluster's first node, either in full or up to an index or a
     /// time.

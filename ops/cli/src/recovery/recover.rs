@@ -41,7 +41,7 @@ use tokio::time::timeout;
 
 use self::{
     archive::{Addition, Archive},
-    report::Report,
+    report::{Compared, Report},
 };
 use super::{Divergence, backup::LocationArguments};
 use crate::monitoring::inspect::{self, DataDir};
@@ -61,9 +61,9 @@ const USE_ANOTHER_SOURCE: &str = "recover another survivor, or restore a backup 
   jangbu recover /tmp/copy --copy --no-backup
 
 The survivor becomes the only member of a new cluster, whose writes are suspended. Without --copy, the old cluster is \
-stopped: each of its nodes stops permanently as soon as it reaches the survivor. If a majority of the voters can be \
-restarted with their disks intact, do that instead. If the command is interrupted, run it again. See \
-docs/operating/recovery.md for the whole procedure.")]
+stopped permanently once you allow writes on the new one. If a majority of the voters can be restarted with their disks \
+intact, do that instead. If the command is interrupted, run it again. See docs/operating/recovery.md for the whole \
+procedure.")]
 pub struct Arguments {
     /// The data_dir of a stopped voter or learner. Run the command as its owner.
     #[arg(value_name = "DIR")]
@@ -80,7 +80,7 @@ pub struct Arguments {
     /// The data_dir of another stopped survivor, or a copy that was made after it was disabled. May be repeated.
     #[arg(long, value_name = "DIR")]
     pub compare: Vec<PathBuf>,
-    /// DIR is a copy of a node's directory. The old cluster isn't stopped, and may be running.
+    /// DIR is a copy of a node's directory. The old cluster is never stopped, and may be running.
     #[arg(long)]
     pub copy: bool,
     /// The last entry that is kept, as shown when you run the command without this option. Confirms the recovery.
@@ -98,6 +98,7 @@ struct Plan {
     addition: Addition,
     /// The history that the new cluster will have.
     history: History,
+    compared: Vec<Compared>,
     is_lossless: bool,
     /// The cluster that has already superseded the old one, according to any of the directories.
     earlier_successor: Option<[u8; 16]>,
@@ -113,7 +114,7 @@ impl Arguments {
         match self.accept_data_loss_after {
             None => {
                 output::show(global.output, &report, Report::text)?;
-                let effect = if self.copy { "recover the copy" } else { "recover, and stop the old cluster" };
+                let effect = if self.copy { "recover the copy" } else { "recover" };
                 Err(conflict(
                     "nothing was changed: confirmation is required",
                     format!("to {effect}: {} --accept-data-loss-after {last}", self.preview_command()),
@@ -147,8 +148,10 @@ impl Arguments {
         if survivor.lost_end.is_none() {
             intact_logs.insert(survivor.node_id);
         }
+        let mut compared = vec![Compared::from(&survivor)];
         for dir in &self.compare {
             let other = self.open(dir)?;
+            compared.push(Compared::from(&other));
             check_compared(&survivor, &other, archive.as_ref())?;
             earlier_successor = earlier_successor.or(other.successor());
             if other.lost_end.is_none() && !other.was_interrupted() {
@@ -170,7 +173,7 @@ impl Arguments {
         let are_logs_trusted = addition.entries_count == 0 && !survivor.was_interrupted();
         let has_ledger_continued = self.copy || earlier_successor.is_some();
         let is_lossless = are_logs_trusted && !has_ledger_continued && history.intersects_every_quorum(&intact_logs);
-        Ok(Plan { survivor, archive, addition, history, is_lossless, earlier_successor })
+        Ok(Plan { survivor, archive, addition, history, compared, is_lossless, earlier_successor })
     }
 
     /// Locks and reads the directory of a stopped voter or learner.
@@ -199,6 +202,12 @@ impl Arguments {
         if survivor.history.member(node_id).is_none() {
             let why = format!("node {node_id} isn't a member: it was removed, or hadn't finished joining");
             return Err(conflict(why, USE_ANOTHER_SOURCE));
+        }
+        if survivor.was_removed && !self.copy {
+            return Err(conflict(
+                format!("node {node_id} was removed from the cluster, so it can't stop the old nodes"),
+                format!("{USE_ANOTHER_SOURCE}; if there is neither, recover a copy of this directory with --copy"),
+            ));
         }
         let can_start = survivor.status == DirectoryStatus::Active && survivor.lost_end.is_none();
         let voters: BTreeSet<u64> = survivor.history.membership().voter_ids().collect();
@@ -233,25 +242,27 @@ impl Arguments {
         archive: &Archive,
         history: &mut History,
     ) -> Result<Addition, Failure> {
-        let restore_instead = |why: String| {
-            let message = format!("the backup is more recent than node {}, but {why}", survivor.node_id);
-            conflict(message, format!("restore the backup instead: {}", self.restore_command(survivor)))
-        };
-        if archive.has_gap_after(history) {
+        let why = if archive.has_gap_after(history) {
             let committed = history.committed().log_id.index;
-            return Err(restore_instead(format!(
-                "its log has a gap after the node's last committed entry, {committed}"
-            )));
-        }
-        let addition = archive.complete(history).await?;
-        if history.member(survivor.node_id).is_none() {
-            return Err(restore_instead("it shows that the node was removed from the cluster".into()));
-        }
-        Ok(addition)
+            format!("its log has a gap after the node's last committed entry, {committed}")
+        } else {
+            let addition = archive.complete(history).await?;
+            if history.member(survivor.node_id).is_some() {
+                return Ok(addition);
+            }
+            "it shows that the node was removed from the cluster".into()
+        };
+        let member_ids = history.membership().nodes().map(|(id, _)| *id);
+        let highest_id = member_ids.fold(survivor.highest_node_id.max(archive.highest_node_id().await?), u64::max);
+        Err(conflict(
+            format!("the backup is more recent than node {}, but {why}", survivor.node_id),
+            format!("restore the backup instead: {}", self.restore_command(survivor, highest_id + 1)),
+        ))
     }
 
     /// Creates the new cluster, and returns its id.
     async fn recover(&self, plan: Plan, detail: String) -> Result<[u8; 16], Failure> {
+        let old_backup = plan.archive.as_ref().map(Archive::extent).transpose()?;
         let mut recovery = plan.survivor.begin(plan.history.last().log_id).await.map_err(store_failure)?;
         if let Some(archive) = &plan.archive {
             archive.copy(&plan.addition, &mut recovery).await?;
@@ -262,7 +273,7 @@ impl Arguments {
             detail,
             time: clock::now_ns(),
         };
-        let cluster = NewCluster { id: rand::random(), supersedes_old_cluster: !self.copy, note };
+        let cluster = NewCluster { id: rand::random(), supersedes_old_cluster: !self.copy, old_backup, note };
         recovery.finish(&cluster).await.map_err(store_failure)?;
         Ok(cluster.id)
     }
@@ -271,6 +282,7 @@ impl Arguments {
         let committed = plan.history.committed();
         Report {
             survivor: (&plan.survivor).into(),
+            compared: plan.compared.clone(),
             backup_entries_count: plan.archive.as_ref().map(|_| plan.addition.entries_count),
             dropped_entries_count: plan.addition.dropped_count,
             last_index: plan.history.last().log_id.index,
@@ -303,13 +315,11 @@ impl Arguments {
     }
 
     /// Returns the command that restores the backup for a new node on the survivor's machine.
-    fn restore_command(&self, survivor: &Survivor) -> String {
+    fn restore_command(&self, survivor: &Survivor, node_id: u64) -> String {
         let backup = self.backup_arguments().unwrap_or_default();
         let node = survivor.history.member(survivor.node_id).cloned().unwrap_or_default();
-        let member_ids = survivor.history.membership().nodes().map(|(id, _)| *id);
         format!(
-            "jangbu backup restore {backup} --into EMPTY_DIR --node-id {} --peer-address {} --client-address {}",
-            member_ids.max().unwrap_or(0) + 1,
+            "jangbu backup restore {backup} --into EMPTY_DIR --node-id {node_id} --peer-address {} --client-address {}",
             shell_word(node.peer_address),
             shell_word(node.client_address),
         )

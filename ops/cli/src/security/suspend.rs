@@ -6,10 +6,12 @@ use clap::Subcommand;
 use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{failure::Failure, operator::Operator, output};
 use jangbu_proto::{
-    cluster::v1::{ChangeSuspension, ResumeWrites, SuspendWrites, change_suspension::Change},
+    cluster::v1::{ChangeSuspension, RecoveryConfirmation, ResumeWrites, SuspendWrites, change_suspension::Change},
     token,
 };
 use serde::Serialize;
+
+use crate::recovery::old_cluster::OldClusterOptions;
 
 #[derive(Debug, Subcommand)]
 pub enum Suspend {
@@ -20,12 +22,16 @@ pub enum Suspend {
 
 Once the command has returned, no suspended write is booked. Clients get Unavailable, and can retry with the same ids \
 later. Holds continue to expire. `jangbu cluster health` shows what is suspended. Requires the operator or admin role \
-for all ledgers.")]
+for all ledgers.
+
+After a recovery, the first exception stops the old cluster permanently, as `jangbu resume writes` does.")]
     Writes {
         /// An identity that may still write: a certificate's name, token:ID or oidc:PROVIDER:SUBJECT. May be repeated.
         /// Replaces any earlier exceptions.
         #[arg(long, value_name = "IDENTITY")]
         except: Vec<String>,
+        #[command(flatten)]
+        old_cluster: OldClusterOptions,
     },
     /// Refuse all calls of one identity, including reads and open streams.
     #[command(after_help = "Examples:
@@ -44,8 +50,15 @@ You can't suspend the identity that you are using. Requires the operator or admi
 #[derive(Debug, Subcommand)]
 pub enum Resume {
     /// Accept ledger writes again. Suspended identities stay suspended.
-    #[command(after_help = "Example:\n  jangbu resume writes")]
-    Writes,
+    #[command(after_help = "Example:
+  jangbu resume writes
+
+After a recovery, this command stops the old cluster permanently. It refuses while an old node is running, or if the old \
+backup has grown. See docs/operating/recovery.md.")]
+    Writes {
+        #[command(flatten)]
+        old_cluster: OldClusterOptions,
+    },
     /// Accept the calls of a suspended identity again.
     #[command(after_help = "Example:\n  jangbu resume identity token:shop")]
     Identity {
@@ -63,32 +76,51 @@ struct Done {
 impl Suspend {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let operator = nodes::reachable(global).await?;
-        let (change, identities) = match self {
-            Suspend::Writes { except } => {
-                (Change::SuspendWrites(SuspendWrites { allowed_writers: except.clone() }), except)
+        match self {
+            Suspend::Writes { except, old_cluster } => {
+                let confirmation = if except.is_empty() { None } else { Some(confirm(&operator, &old_cluster).await?) };
+                let suspend = SuspendWrites { allowed_writers: except.clone(), pending_recovery: None };
+                apply(global, &operator, Change::SuspendWrites(suspend), confirmation).await?;
+                warn_of_token_ids(&operator, &except).await;
             }
-            Suspend::Identity { identity } => (Change::SuspendIdentity(identity.clone()), vec![identity]),
-        };
-        apply(global, &operator, change).await?;
-        warn_of_token_ids(&operator, &identities).await;
+            Suspend::Identity { identity } => {
+                apply(global, &operator, Change::SuspendIdentity(identity.clone()), None).await?;
+                warn_of_token_ids(&operator, &[identity]).await;
+            }
+        }
         Ok(())
     }
 }
 
 impl Resume {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let change = match self {
-            Resume::Writes => Change::ResumeWrites(ResumeWrites {}),
-            Resume::Identity { identity } => Change::ResumeIdentity(identity),
-        };
-        apply(global, &nodes::reachable(global).await?, change).await
+        let operator = nodes::reachable(global).await?;
+        match self {
+            Resume::Writes { old_cluster } => {
+                let confirmation = confirm(&operator, &old_cluster).await?;
+                apply(global, &operator, Change::ResumeWrites(ResumeWrites {}), Some(confirmation)).await
+            }
+            Resume::Identity { identity } => apply(global, &operator, Change::ResumeIdentity(identity), None).await,
+        }
     }
 }
 
-async fn apply(global: &GlobalOptions, operator: &Operator, change: Change) -> Result<(), Failure> {
+/// Prepares a change that allows writes, which may be the first after a recovery.
+async fn confirm(operator: &Operator, old_cluster: &OldClusterOptions) -> Result<RecoveryConfirmation, Failure> {
+    // If the status is denied, so is the change, and that error names the roles that the change needs.
+    let status = operator.status().await.unwrap_or_default();
+    old_cluster.confirm(status.pending_recovery.as_ref()).await
+}
+
+async fn apply(
+    global: &GlobalOptions,
+    operator: &Operator,
+    change: Change,
+    confirmation: Option<RecoveryConfirmation>,
+) -> Result<(), Failure> {
     let change = ChangeSuspension { change: Some(change) };
     let (action, detail) = describe(&change);
-    let audit_record = operator.change_suspension(change).await?.number;
+    let audit_record = operator.change_suspension(change, confirmation).await?.number;
     let done = Done { change: format!("{action} {detail}").trim_end().to_owned(), audit_record };
     output::show(global.output, &done, |done| format!("done: {}", done.change))
 }

@@ -64,6 +64,20 @@ impl Location {
     /// Reads the marker, and returns the repository, or `None` if there is no marker. Refuses an unknown format,
     /// and a key other than the repository's.
     pub async fn open(&self) -> Result<Option<Repository>, Failure> {
+        let Some(marker) = self.read_marker().await? else { return Ok(None) };
+        self.check_key(&marker)?;
+        Ok(Some(Repository { format: marker.format, ..self.of_cluster(marker.cluster_id) }))
+    }
+
+    /// Opens a repository that must exist, without its key. Its objects can be listed, but may not be readable.
+    pub async fn for_listing(&self) -> Result<Repository, Failure> {
+        match self.read_marker().await? {
+            Some(marker) => Ok(Repository { format: marker.format, ..self.of_cluster(marker.cluster_id) }),
+            None => Err(Failure::usage(format!("{}: no backups found", self.0.location))),
+        }
+    }
+
+    async fn read_marker(&self) -> Result<Option<Marker>, Failure> {
         let Location(unopened) = self;
         let Some(object) = unopened.read(MARKER).await? else { return Ok(None) };
         let payload = encryption::open(None, MARKER, &object).map_err(|why| unopened.damaged(MARKER, why))?;
@@ -79,8 +93,7 @@ impl Location {
             return Err(Failure::new(Kind::Conflict, why)
                 .advise("use the version of jangbu that wrote them; for new backups, use another location"));
         }
-        self.check_key(&marker)?;
-        Ok(Some(Repository { format: marker.format, ..self.of_cluster(marker.cluster_id) }))
+        Ok(Some(marker))
     }
 
     /// Fails unless the given key is the one that the marker names, or neither has a key. An empty fingerprint means

@@ -124,6 +124,19 @@ fn record_name(index: u64, term: u64) -> String {
     format!("full/{index:020}-{term}")
 }
 
+fn record_index(name: &str) -> Option<u64> {
+    name.strip_prefix("full/")?.split_once('-')?.0.parse().ok()
+}
+
+/// Returns what [`Catalog::last_archived`] would, without reading any object.
+pub async fn last_listed(repository: &Repository) -> Result<u64, Failure> {
+    let records = repository.list("full").await?;
+    let segments = repository.list("log").await?;
+    let of_records = records.keys().filter_map(|name| record_index(name));
+    let of_segments = segments.keys().filter_map(|name| Some(Span::parse(name)?.last));
+    Ok(of_records.chain(of_segments).max().unwrap_or(0))
+}
+
 /// Returns whether a backup writes a record or a piece of a file under this name.
 pub fn is_record_or_piece(name: &str) -> bool {
     let record = || {
@@ -167,7 +180,7 @@ pub struct DamagedRecord {
 impl DamagedRecord {
     /// Returns the log index in the record's name.
     pub fn index(&self) -> Option<u64> {
-        self.name.strip_prefix("full/")?.split_once('-')?.0.parse().ok()
+        record_index(&self.name)
     }
 }
 

@@ -4,6 +4,7 @@
 //! Invariants
 //! * Everything from one full backup on is kept: it, newer ones, and the log after it. The newest is always kept.
 //! * Nothing is removed unless every piece of the kept backups exists, and no full backup unless they are intact.
+//! * Nothing is removed from the location of another cluster than the one that the command is connected to.
 //! * Only objects with names of the forms that a backup writes are removed.
 //! * A record is removed before its pieces: after an interruption, every listed backup is still complete.
 //! * A backup that runs at the same time may rely on a piece that is being removed. It checks its pieces after it has
@@ -14,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use jangbu_cluster::connection::GlobalOptions;
+use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_formats::backup::{repository::Repository, segment::Span};
 use jangbu_program::{
     clock::now_ns,
@@ -64,6 +65,7 @@ struct Report {
 impl Arguments {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let repository = self.location.existing(global).await?;
+        check_cluster(global, &repository).await?;
         let plan = self.plan(&repository).await?;
         if !self.dry_run {
             plan.carry_out(&repository).await?;
@@ -112,6 +114,21 @@ impl Arguments {
             pieces: pieces.into_iter().filter(|(name, _)| is_unneeded(name)).collect(),
         })
     }
+}
+
+/// Fails unless the repository belongs to the cluster at the endpoints, if there are any. After a restore or a recovery,
+/// a scheduled job would otherwise delete the old cluster's history.
+async fn check_cluster(global: &GlobalOptions, repository: &Repository) -> Result<(), Failure> {
+    if !global.has_cluster()? {
+        return Ok(());
+    }
+    let checked = async {
+        let (_operator, status) = nodes::any(global).await?;
+        repository.check_cluster(&text::hex(&status.cluster_id))
+    };
+    checked.await.map_err(|failure| {
+        failure.advise("nothing was removed; to prune a location without its cluster, add --endpoints ''")
+    })
 }
 
 /// Returns the position of the oldest backup to keep in `fulls`, which is sorted oldest first. At least `keep` backups

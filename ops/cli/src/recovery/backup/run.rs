@@ -642,8 +642,11 @@ impl LogArchiver<'_> {
                     Ok(None) => return self.store_segment(&mut segment).await,
                     Err(status) => {
                         self.store_segment(&mut segment).await?;
+                        if reason::details(&status).reason == reason::HISTORY_DIFFERS {
+                            return Err(self.report_lost_history(source, status.message()).await);
+                        }
                         if status.code() != tonic::Code::Unauthenticated {
-                            return Err(log_failure(&source.operator.address, &status));
+                            return Err(operator::failure(&source.operator.address, &status));
                         }
                         // The stream's token has ended. The node refuses a new stream unless there is a new token.
                         let Some(reopened) = self.open_log(source, shutdown).await? else { return Ok(()) };
@@ -719,6 +722,17 @@ impl LogArchiver<'_> {
         Ok(())
     }
 
+    /// Tells the cluster that it has lost entries which this backup has, so that its health fails. Returns the error.
+    async fn report_lost_history(&self, source: &SnapshotSource, evidence: &str) -> Failure {
+        if let Err(failure) = source.operator.report_lost_history(self.location.clone()).await {
+            self.spinner.suspend(|| output::note(format!("failed to record the loss in the cluster: {failure}")));
+        }
+        Failure::new(Kind::Conflict, format!("the cluster has lost history: {evidence}")).advise(
+            "its disks may have been restored from snapshots. Run `jangbu suspend writes`, keep this backup, and see \
+             \"The cluster has lost history\" in docs/operating/recovery.md",
+        )
+    }
+
     /// Shows and reports how far the log is archived. `timestamp` is the log time of the last archived event.
     fn show_progress(&self, timestamp: u64) -> Result<(), Failure> {
         let archived_to = self.archived_to();
@@ -736,14 +750,4 @@ impl LogArchiver<'_> {
 
 fn invalid(why: String) -> Failure {
     Failure::general(format!("the node sent an invalid log: {why}"))
-}
-
-fn log_failure(address: &str, status: &tonic::Status) -> Failure {
-    let failure = operator::failure(address, status);
-    match reason::details(status).reason.as_str() {
-        reason::HISTORY_DIFFERS => {
-            failure.advise("the node's history isn't the one in this backup: start a new backup in another location")
-        }
-        _ => failure,
-    }
 }

@@ -11,10 +11,11 @@ use jangbu_program::{
     progress,
 };
 use jangbu_raft_store::{
-    LogId, log_id,
+    Entry, LogId, log_id,
     recover::{History, Recovery},
     type_config::decode_entry,
 };
+use openraft::EntryPayload;
 
 use super::store_failure;
 use crate::recovery::backup::{catalog::Catalog, verify};
@@ -58,6 +59,32 @@ impl Archive {
         };
         let end = end.map(|end| log_id(end.term, end.node_id, end.index));
         Ok(Archive { repository, catalog, end })
+    }
+
+    /// Returns the location and the last entry, with which a later command can tell whether the backup has grown.
+    pub(super) fn extent(&self) -> Result<(String, u64), Failure> {
+        Ok((self.repository.canonical_location()?, self.catalog.last_archived()))
+    }
+
+    /// Returns the highest node id in the full backups, and in the log after the newest of them.
+    pub(super) async fn highest_node_id(&self) -> Result<u64, Failure> {
+        let mut ids = Vec::new();
+        for full in &self.catalog.fulls {
+            let meta = full.manifest()?.meta().map_err(|malformed| Failure::general(malformed.to_string()))?;
+            ids.extend(meta.last_membership.nodes().map(|(id, _)| *id));
+        }
+        let spans = self.catalog.segments_after(self.catalog.newest().map_or(0, |full| full.last.index));
+        let bar = progress::bar("checking the backup", spans.len() as u64);
+        for span in spans {
+            for (_, encoded) in verify::segment(&self.repository, span).await?.entries {
+                if let Ok(Entry { payload: EntryPayload::Membership(membership), .. }) = decode_entry(encoded) {
+                    ids.extend(membership.nodes().map(|(id, _)| *id));
+                }
+            }
+            bar.inc(1);
+        }
+        bar.finish_and_clear();
+        Ok(ids.into_iter().max().unwrap_or(0))
     }
 
     /// Returns the entry with which a history would end after [`Self::complete`].

@@ -11,6 +11,8 @@ use crate::recovery::{Divergence, next_steps};
 #[derive(Serialize)]
 pub(super) struct Report {
     pub survivor: SurvivorReport,
+    /// The survivor's directory, and those of `--compare`.
+    pub compared: Vec<Compared>,
     /// The number of entries that are taken from the backup, or `None` if no backup was given.
     pub backup_entries_count: Option<u64>,
     /// The number of the survivor's uncommitted entries that are dropped, because they conflict with the backup.
@@ -27,6 +29,28 @@ pub(super) struct Report {
     /// Whether the new cluster was created. Otherwise nothing was changed.
     pub recovered: bool,
     pub new_cluster_id: Option<String>,
+}
+
+/// The end of the log in a directory.
+#[derive(Clone, Serialize)]
+pub(super) struct Compared {
+    directory: PathBuf,
+    node_id: u64,
+    last_index: u64,
+    /// The log time of the last entry, in RFC 3339.
+    last_time: String,
+}
+
+impl From<&Survivor> for Compared {
+    fn from(node: &Survivor) -> Compared {
+        let last = node.history.last();
+        Compared {
+            directory: node.data_dir.clone(),
+            node_id: node.node_id,
+            last_index: last.log_id.index,
+            last_time: text::timestamp_text(last.time),
+        }
+    }
 }
 
 /// The survivor, as it was before the recovery.
@@ -77,7 +101,7 @@ impl Report {
             format!("backup: {}", self.backup_text()),
         ];
         if self.is_lossless {
-            parts.push("no acknowledged payment is lost".into());
+            parts.push("no acknowledged payment is lost, unless a compared directory is an earlier copy".into());
         }
         parts.extend(self.survivor.log_loss.clone());
         if self.survivor.was_interrupted {
@@ -100,7 +124,7 @@ impl Report {
             ("new cluster", self.new_cluster_id.clone().unwrap_or_else(|| "not created yet".into())),
         ]);
 
-        let mut paragraphs = vec![pairs];
+        let mut paragraphs = vec![pairs, self.compared_text()];
         if let Some(loss) = &self.survivor.log_loss {
             paragraphs.push(format!("Warning: {loss}.\nPayments that this node acknowledged may be lost."));
         }
@@ -113,7 +137,7 @@ impl Report {
             paragraphs.push(format!(
                 "Warning: the old cluster was already recovered, as cluster {id}.\nThis recovery doesn't include that \
                  cluster's payments, and doesn't stop it. Unless you have stopped\nall its nodes permanently, you will \
-                 have two ledgers. See \"Undo a recovery\" in docs/operating/recovery.md."
+                 have two ledgers."
             ));
         }
         paragraphs.push(self.loss_text());
@@ -122,6 +146,13 @@ impl Report {
             paragraphs.push(next_steps(*node_id));
         }
         paragraphs.join("\n\n")
+    }
+
+    fn compared_text(&self) -> String {
+        let rows = self.compared.iter().map(|Compared { directory, node_id, last_index, last_time }| {
+            [directory.display().to_string(), node_id.to_string(), last_index.to_string(), last_time.clone()]
+        });
+        output::table(&["directory", "node", "last entry", "log time"], rows)
     }
 
     fn backup_text(&self) -> String {
@@ -135,7 +166,9 @@ impl Report {
 
     fn loss_text(&self) -> String {
         if self.is_lossless {
-            return "No acknowledged payment is lost: every quorum of the old cluster includes a compared survivor."
+            return "No acknowledged payment is lost: every quorum of the old cluster includes one of these nodes.\n\
+                    This assumes that each directory is as its node left it, and isn't an earlier copy: check the log \
+                    times."
                 .into();
         }
         format!(
@@ -150,7 +183,8 @@ impl Report {
             return "This is a copy, so the old cluster isn't stopped.".into();
         }
         format!(
-            "The old cluster will be stopped: each of its nodes stops permanently as soon as it reaches node {}.",
+            "The old cluster isn't stopped until you allow writes on the new one. From then on, each old node stops\n\
+             permanently as soon as it reaches node {}.",
             self.survivor.node_id
         )
     }

@@ -1,0 +1,85 @@
+//! The command line's part in first allowing writes after a recovery, which stops the old cluster permanently: its
+//! options, its announcement, and the check of the old backup.
+//!
+//! Not here: the check of the old nodes, and the audit record (`node/src/group/pending_recovery.rs`).
+
+use clap::Args;
+use jangbu_formats::backup::repository::Location;
+use jangbu_program::{
+    failure::{Failure, Kind},
+    output, text,
+};
+use jangbu_proto::cluster::v1::{OldCluster, PendingRecovery, RecoveryConfirmation};
+
+use super::{Divergence, backup::catalog};
+
+#[derive(Debug, Default, Args)]
+#[command(next_help_heading = "Options for first allowing writes after a recovery")]
+pub struct OldClusterOptions {
+    /// The old cluster's backup, if this machine doesn't reach it at the location that `jangbu recover` has read.
+    #[arg(long, value_name = "LOCATION")]
+    old_backup: Option<String>,
+    /// Continue even if an old node is running, if the old backup has grown, or if either can't be checked.
+    #[arg(long)]
+    accept_data_loss: bool,
+    /// Confirm that the disks of all old nodes are destroyed. Required if the survivor is down or was removed.
+    #[arg(long)]
+    old_nodes_destroyed: bool,
+}
+
+impl OldClusterOptions {
+    /// Announces that the old cluster will be stopped, and checks its backup. Returns what the operator has confirmed.
+    /// Only the options are returned if no recovery is pending.
+    pub async fn confirm(&self, recovery: Option<&PendingRecovery>) -> Result<RecoveryConfirmation, Failure> {
+        let options = RecoveryConfirmation {
+            is_backup_unchanged: false,
+            accepts_data_loss: self.accept_data_loss,
+            are_old_nodes_destroyed: self.old_nodes_destroyed,
+        };
+        let Some(recovery) = recovery else { return Ok(options) };
+        for cluster in &recovery.old_clusters {
+            output::note(format!(
+                "Allowing writes stops the old cluster, {}, permanently.\nPayments that it acknowledged may be missing \
+                 after {}.",
+                text::hex(&cluster.cluster_id),
+                Divergence::new(cluster.diverges_after_index, cluster.diverges_after_time)
+            ));
+        }
+        if self.accept_data_loss {
+            return Ok(options);
+        }
+        for cluster in recovery.old_clusters.iter().filter(|cluster| !cluster.backup_location.is_empty()) {
+            self.check_backup(cluster).await?;
+        }
+        Ok(RecoveryConfirmation { is_backup_unchanged: true, ..options })
+    }
+
+    /// Fails if the old cluster's backup has grown since the recovery, or can't be listed.
+    async fn check_backup(&self, cluster: &OldCluster) -> Result<(), Failure> {
+        let location = self.old_backup.as_ref().unwrap_or(&cluster.backup_location);
+        let last_index = last_archived(location, cluster).await.map_err(|failure| {
+            Failure::new(Kind::Conflict, format!("failed to check whether the old backup has grown: {failure}")).advise(
+                "give this command access to the backup, with --old-backup if it has another location here; or skip \
+                 the checks with --accept-data-loss",
+            )
+        })?;
+        if last_index <= cluster.backup_index {
+            return Ok(());
+        }
+        let message = format!(
+            "the old backup at {location} has grown from entry {} to entry {last_index}, so the old cluster has run \
+             since the recovery",
+            cluster.backup_index
+        );
+        Err(Failure::new(Kind::Conflict, message).advise(
+            "abandon this recovery (docs/operating/recovery.md), or give up those entries with --accept-data-loss",
+        ))
+    }
+}
+
+/// Returns the last entry in a cluster's backup. It reads only the objects' names, so it needs no key.
+async fn last_archived(location: &str, cluster: &OldCluster) -> Result<u64, Failure> {
+    let repository = Location::at(location, None)?.for_listing().await?;
+    repository.check_cluster(&text::hex(&cluster.cluster_id))?;
+    catalog::last_listed(&repository).await
+}
