@@ -527,9 +527,7 @@ async fn load_store(
             sleep(repair::RETRY_PAUSE).await;
         }
     }
-    let mut store = loaded?;
-    store.ensure_snapshot_covers_purged_log().await?;
-    Ok(store)
+    Ok(loaded?)
 }
 
 /// Asks the members whether this node must stop, and answers those that ask the same. Blocks on the peers.

@@ -48,10 +48,7 @@ use std::{io, path::PathBuf, pin::pin, sync::Arc};
 
 use futures_util::TryStreamExt as _;
 use jangbu_ledger::HashKey;
-use openraft::{
-    EntryPayload, RaftLogReader as _,
-    storage::{RaftSnapshotBuilder, RaftStateMachine},
-};
+use openraft::{EntryPayload, RaftLogReader as _, storage::RaftStateMachine};
 
 use blocking::{Blocking, Lanes};
 use engine::{EngineFactory, rocks::RocksEngines};
@@ -167,26 +164,6 @@ impl Store {
             Ok(membership)
         };
         read.await.map_err(|error: io::Error| StoreError::Fenced(error.to_string()))
-    }
-
-    /// Takes a snapshot if the newest one ends before the purged part of the log does; to be called before Raft starts.
-    ///
-    /// A damaged snapshot is removed at start-up, and the log that it covered was purged: a follower that lacks that
-    /// part could not catch up from this node. (openraft takes one only if there is no snapshot at all.) Blocks on the
-    /// disk: reads the files that are newer than the last snapshot.
-    pub async fn ensure_snapshot_covers_purged_log(&mut self) -> Result<(), StoreError> {
-        let applied = self.reader.applied().log_index;
-        let purged = self.log_stats.purged_index().unwrap_or(0);
-        let newest = self.state.snapshots.newest().and_then(|newest| newest.meta.last_log_id).map_or(0, |id| id.index);
-        if newest < purged && purged <= applied {
-            tracing::warn!(purged, newest, applied, "no snapshot covers the purged log: taking one");
-            if let Some(outdated) = self.state.snapshots.newest() {
-                outdated.snapshot.set_useless_for_repair();
-            }
-            let built = self.state.get_snapshot_builder().await.build_snapshot().await;
-            built.map_err(|error| StoreError::Fenced(error.to_string()))?;
-        }
-        Ok(())
     }
 }
 

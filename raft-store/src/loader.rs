@@ -21,7 +21,7 @@ use crate::{
     flush::Flusher,
     flushed_state::FlushedState,
     group_directory::GroupDirectory,
-    snapshot::{self, Snapshots},
+    snapshot::{self, Snapshots, repair::log_failed},
     state::ReplicaState,
     vfs::Vfs,
 };
@@ -140,9 +140,21 @@ impl StoreLoader {
             return Err(StoreError::TooNew { version, version_max });
         }
 
+        // A crash can interrupt the installation of a snapshot before the log is purged. openraft doesn't close that
+        // gap if the log ends with an uncommitted entry of a later leader than the snapshot's last entry.
+        if let Some(applied) = state.applied {
+            self.repair.continue_log_after(applied).await.map_err(log_failed)?;
+        }
+
         let applied_index = state.point().log_index;
         self.snapshots.on_lane(move |snapshots| snapshots.remove_obsolete_files(applied_index)).await?;
         self.log.purge_skipped_segments().await?;
+        // The log can't continue such a snapshot. openraft takes a new one when it starts.
+        if let Some(newest) = self.snapshots.newest()
+            && newest.snapshot.description().last_index() < self.repair.index_min()
+        {
+            newest.snapshot.set_useless_for_repair();
+        }
         state.digest_interval = self.config.state.digest_interval;
         state.saved_digests = self.repair.saved_digests().await;
         state.saved_digests.retain(|index, _| *index <= applied_index);

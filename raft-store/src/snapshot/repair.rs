@@ -231,7 +231,7 @@ impl Repair {
     }
 
     /// Makes the log continue after the committed entry `last`, as Raft does when it installs a snapshot.
-    async fn continue_log_after(&self, last: LogId) -> io::Result<()> {
+    pub(crate) async fn continue_log_after(&self, last: LogId) -> io::Result<()> {
         let mut log = self.log.clone();
         if log.log_id_at(last.index) == Some(last) {
             return Ok(());
@@ -294,7 +294,7 @@ fn verify(directory: &GroupDirectory, snapshot: &SnapshotData) -> Result<(), Sto
     install::try_open(directory, snapshot.dir(), snapshot.description())
 }
 
-fn log_failed(error: io::Error) -> StoreError {
+pub(crate) fn log_failed(error: io::Error) -> StoreError {
     StoreError::Fenced(error.to_string())
 }
 

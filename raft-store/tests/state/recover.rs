@@ -89,19 +89,13 @@ fn a_survivor_whose_state_is_ahead_of_its_log_continues_from_its_state() {
     replica.apply(membership(&[1, 2, 3]));
     replica.apply_body(accounts_body(SECOND, &[account(1)]));
     drop(replica.snapshot());
+    let first = Entry { log_id: log_id(1, 1, 0), payload: EntryPayload::Blank };
+    now(replica.store().log.append([first], IOFlushed::noop())).unwrap();
     replica.store = None;
 
     let dir = replica.dir.path();
-    let last = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let config = store_config(dir, StateConfig::default());
-        let mut store = jangbu_raft_store::open(config, StoreEnv::production()).await.unwrap();
-        let (done, durable) = TypeConfig::oneshot();
-        let first = Entry { log_id: log_id(1, 1, 0), payload: EntryPayload::Blank };
-        store.log.append([first], IOFlushed::signal(done)).await.unwrap();
-        durable.await.unwrap().unwrap();
-        drop(store);
-        recover(dir, false).await.unwrap()
-    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let last = runtime.block_on(recover(dir, false)).unwrap();
     assert_eq!(last, log_id(1, 1, 2));
     let log = Inspector::open(dir).unwrap().log(0..u64::MAX, 1).unwrap();
     assert_eq!((log.purged, log.entries[0].log_id), (Some(last), log_id(2, 1, 3)));

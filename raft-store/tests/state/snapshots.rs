@@ -13,7 +13,7 @@ use jangbu_proto::{
     cluster::v1::{AdminCommand, Note, RaiseVersion, admin_command},
 };
 use jangbu_raft_store::{
-    Incoming, OfferResponse, ReceiveError, StateConfig, Store, StoreEnv, StoreError,
+    Entry, Incoming, OfferResponse, ReceiveError, StateConfig, Store, StoreEnv, StoreError,
     control::{NOTE_BACKUP, NOTE_DONE, VERSION_MAX},
     engine::memory::MemoryEngines,
     log_id,
@@ -21,7 +21,10 @@ use jangbu_raft_store::{
     schema::{Family, HASH_KEY},
     testing::{CrashVfs, Dice, Survival},
 };
-use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::{
+    entry::RaftEntry as _,
+    storage::{IOFlushed, RaftLogStorage, RaftStateMachine},
+};
 use prost::Message as _;
 
 use crate::harness::*;
@@ -732,25 +735,23 @@ fn a_snapshot_of_an_unsupported_version_stops_the_replica_and_changes_nothing() 
 }
 
 #[test]
-fn a_new_snapshot_covers_the_purged_log_after_the_newest_was_lost() {
+fn the_log_continues_after_a_snapshot_whose_installation_was_interrupted_before_the_purge() {
     for kind in KINDS {
-        let mut replica = Replica::new(kind, tiny());
-        join(&mut replica, 5);
-        work(&mut replica, 1, 10);
-        drop(replica.snapshot());
-        let entries = replica.log.clone();
-        let purged = log_id(1, 1, replica.applied_index());
-        now(replica.store().log.append(entries, IOFlushed::noop())).unwrap();
-        now(replica.store().log.purge(purged)).unwrap();
-        replica.store = None;
-        std::fs::remove_dir_all(replica.dir.path().join("group-0/snapshots")).unwrap();
-        replica.store = Some(replica.try_open().unwrap());
-        let index = |store: &mut Store| {
-            let current = now(store.state.get_current_snapshot()).unwrap();
-            current.and_then(|current| current.meta.last_log_id).map_or(0, |id| id.index)
-        };
-        assert_eq!(index(replica.store()), 0);
-        now(replica.store().ensure_snapshot_covers_purged_log()).unwrap();
-        assert_eq!(index(replica.store()), purged.index);
+        let mut leader = Replica::new(kind, tiny());
+        work(&mut leader, 1, 10);
+        let snapshot = leader.snapshot();
+        let installed = snapshot.meta.last_log_id.unwrap();
+
+        // This log ends before the snapshot does, but with an uncommitted entry of a later term.
+        let mut deposed = Replica::new(kind, tiny());
+        let entries = [leader.log[0].clone(), Entry::new_blank(log_id(3, 2, 2))];
+        now(deposed.store().log.append(entries, IOFlushed::noop())).unwrap();
+        transfer_and_install(&snapshot, deposed.store()).unwrap();
+        deposed.crash_and_replay();
+
+        let log = &mut deposed.store().log;
+        assert_eq!(now(log.get_log_state()).unwrap().last_log_id, Some(installed));
+        let next = Entry::new_blank(log_id(4, 1, installed.index + 1));
+        now(log.append([next], IOFlushed::noop())).expect("the log has no gap");
     }
 }
