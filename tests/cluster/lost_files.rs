@@ -131,7 +131,14 @@ async fn an_older_copy_under_a_mount_point_is_not_mistaken_for_the_volume() {
 
     cluster.kill_all();
     cluster.node_mut(1).start();
-    cluster.node_ended(1, "its directory is an outdated copy").await.assert_gave_up_saying(&["ANCHOR"]);
+    let ended = cluster.node_ended(1, "its directory is an outdated copy").await;
+    ended.assert_gave_up_saying(&["ANCHOR.replaced", "Put the original directory back"]);
+
+    for data in &mount_points {
+        fs::remove_dir_all(data).expect("the copy exists");
+        fs::rename(data.with_extension("unmounted"), data).expect("the original exists");
+    }
+    assert_restart_loses_nothing(cluster, history).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -97,6 +97,11 @@ const LOST_END_ADVICE: &str = "Keep the directory for analysis, and replace this
     and an empty data_dir (jangbu node replace). If the other replicas have been lost too, restore a backup, or accept \
     the loss of the missing records with jangbu recover --accept-short-log.";
 
+/// The advice to an operator whose directory has an anchor that a running node has renamed (`lost_files.rs`).
+const OUTDATED_COPY_ADVICE: &str = "ANCHOR.replaced shows that this directory is an outdated copy, which took the \
+    place of the data directory while the node was running. Put the original directory back, because the copy may be \
+    missing acknowledged payments. If the original is gone, replace this node (jangbu node replace).";
+
 /// Recovers the log in `setup.dir`, or creates it at the first start, and returns it ready for writing. Blocks on a
 /// disk.
 ///
@@ -593,7 +598,9 @@ impl Directory<'_> {
         if self.rules.accepts_lost_end {
             return Ok(Some(lost_end));
         }
-        Err(StoreError::Damaged { path, offset, reason: lost_end.to_string(), advice: LOST_END_ADVICE })
+        let is_outdated_copy = anchor.is_none() && self.vfs.exists(&segment::set_aside_path(&path));
+        let advice = if is_outdated_copy { OUTDATED_COPY_ADVICE } else { LOST_END_ADVICE };
+        Err(StoreError::Damaged { path, offset, reason: lost_end.to_string(), advice })
     }
 
     /// Removes or cuts off what was never acknowledged, and opens the segments for writing. Returns `None` if there

@@ -154,9 +154,14 @@ pub(super) fn create(
 /// Renames any file that occupies a segment's path. The file isn't deleted, because its origin is unknown.
 pub(super) fn set_aside(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
     if vfs.exists(path) {
-        vfs.rename(path, &path.with_extension("replaced"))?;
+        vfs.rename(path, &set_aside_path(path))?;
     }
     Ok(())
+}
+
+/// Returns the path to which [`set_aside`] renames a file.
+pub(super) fn set_aside_path(path: &Path) -> PathBuf {
+    path.with_extension("replaced")
 }
 
 /// Returns whether an operation has succeeded. A missing file or directory is not an error.
