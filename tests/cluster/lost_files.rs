@@ -3,7 +3,9 @@
 use std::{fs, path::PathBuf, process::Command, time::Duration};
 
 use jangbu_proto::cluster::v1::TakeSnapshotRequest;
-use jangbu_tests::{Cluster, History, Payments, Settings, Sizes, Workload, check_history, damage, payment, until};
+use jangbu_tests::{
+    Cluster, History, Payments, Settings, Signal, Sizes, Workload, check_history, damage, payment, until,
+};
 
 use crate::{
     command::{UNHEALTHY, exits},
@@ -177,6 +179,40 @@ async fn segments_and_identities_that_are_truncated_on_all_nodes_are_replaced() 
 
     let is_replaced = |file: &PathBuf| !file.exists() || (file.ends_with("identity") && file_bytes(file) > 0);
     until("the truncated files are replaced", async || truncated.iter().all(is_replaced).then_some(())).await;
+    assert_restart_loses_nothing(cluster, history).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn a_follower_that_needs_truncated_segments_gets_a_snapshot() {
+    let (mut cluster, workload) = start_without_purges().await;
+    let behind = 3;
+    let ahead = [1, 2];
+    cluster.node_mut(behind).kill();
+    workload.until_progress(2_000, "that one node misses").await;
+    let history = workload.stop().await;
+
+    // The restart empties the caches. The follower waits paused, so that it needs the entries before they are purged.
+    cluster.kill_all();
+    cluster.node_mut(behind).start();
+    cluster.status(behind).await;
+    cluster.node(behind).signal(Signal::Pause);
+    for id in ahead {
+        cluster.node_mut(id).start();
+    }
+    let workload = Workload::continue_at(&cluster, &ahead, Payments::default(), history);
+    workload.until_progress(200, "after the restart").await;
+    let history = workload.stop().await;
+
+    let truncated = Vec::from_iter(ahead.into_iter().flat_map(|id| segments(&cluster, id)));
+    truncated.iter().for_each(|file| fs::write(file, "").expect("the file is writable"));
+    cluster.node(behind).signal(Signal::Resume);
+    until("the truncated segments are purged", async || truncated.iter().all(|file| !file.exists()).then_some(()))
+        .await;
+    cluster.until_serving().await;
+    for id in cluster.ids() {
+        assert!(cluster.node_mut(id).runs(), "node {id} has exited");
+    }
     assert_restart_loses_nothing(cluster, history).await;
 }
 

@@ -14,7 +14,10 @@
 //!
 //! Not here: reading the state (`raft-store/src/reader/scrub.rs`).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use jangbu_raft_store::{ScrubPass, StoreError};
 use tokio::time::{Instant, sleep};
@@ -37,6 +40,9 @@ const LOST_SEGMENT_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// The time that a purge gets to complete before another one begins. Each attempt begins a new segment.
 const LOST_SEGMENT_RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long the purge of a lost segment waits until the newest entries are applied.
+const LOST_SEGMENT_APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub struct Scrubber {
     pub process: Arc<Process>,
@@ -64,10 +70,25 @@ impl Scrubber {
             if !self.is_state_damaged() {
                 tracing::error!(path = %path.display(), "a log segment is lost; replacing the log with a snapshot");
                 self.process.metrics.integrity.scrub_errors.inc();
-                self.purge_all_segments().await;
+                self.purge_applied_entries().await;
                 sleep(LOST_SEGMENT_RETRY_PAUSE).await;
             }
         }
+    }
+
+    /// Frees the log's present segments as far as their entries are applied. The newest entries may be committed only
+    /// after this purge, because the quorum may depend on a follower that needs the snapshot.
+    async fn purge_applied_entries(&self) {
+        let Group { log, applied, raft, .. } = &*self.group;
+        let Ok(last_index) = log.start_new_segment() else { return };
+        applied.reached(last_index, Instant::now() + LOST_SEGMENT_APPLY_WAIT_MAX).await;
+        let Ok(snapshot_index) = self.group.take_snapshot(Instant::now() + SNAPSHOT_LIMIT).await else { return };
+        sleep(PURGE_DELAY).await;
+
+        let upto = last_index.min(snapshot_index);
+        let _ = raft.trigger().purge_log(upto).await;
+        // openraft postpones the purge while it replicates those entries, which never ends if they are lost.
+        self.process.peers.common.urgent_purge_index.fetch_max(upto, Ordering::Relaxed);
     }
 
     async fn run_passes(&self) {

@@ -166,6 +166,15 @@ pub(crate) struct Selection {
     in_memory: Vec<Entry>,
 }
 
+/// What a read does if a committed entry is unreadable because its segment is lost (`lost_files.rs`).
+#[derive(Clone, Copy)]
+pub(crate) enum IfLost {
+    /// The store fails, because this replica needs the entry itself.
+    Fail,
+    /// The read returns no entries, because a snapshot can take their place.
+    ReturnNothing,
+}
+
 /// An entry to read from its file. Holding its segment keeps the file from being reused.
 struct EntryOnDisk {
     segment: Arc<Segment>,
@@ -334,27 +343,35 @@ impl Log {
     }
 
     /// Reads a selection. Blocks on a disk only for entries that are no longer in memory. A failed read is fatal for
-    /// the store.
-    pub(crate) async fn read(self: &Arc<Self>, selection: Selection) -> io::Result<Vec<Entry>> {
+    /// the store, unless `if_lost` allows it.
+    pub(crate) async fn read(self: &Arc<Self>, selection: Selection, if_lost: IfLost) -> io::Result<Vec<Entry>> {
         let Selection { on_disk, mut in_memory } = selection;
         if on_disk.is_empty() {
             return Ok(in_memory);
         }
 
+        // No snapshot can replace an uncommitted entry, so a leader that has lost one could never commit again.
+        let replaceable_end = match if_lost {
+            IfLost::Fail => 0,
+            IfLost::ReturnNothing => self.memory().committed.map_or(0, |committed| committed.index + 1),
+        };
         let group = self.group;
         let read = run_blocking(&*self.blocking, Lane::Entries, move || {
-            on_disk
-                .iter()
-                .map(|entry| read_entry(&entry.segment, group, entry.index, entry.location))
-                .collect::<Result<Vec<_>, _>>()
-        });
-        match read.await {
-            Ok(mut entries) => {
-                entries.append(&mut in_memory);
-                Ok(entries)
+            let mut entries = Vec::with_capacity(on_disk.len() + in_memory.len());
+            for EntryOnDisk { segment, index, location } in on_disk {
+                match read_entry(&segment, group, index, location) {
+                    Ok(entry) => entries.push(entry),
+                    Err(error) => {
+                        segment.check_length();
+                        let is_replaceable = segment.is_lost() && index < replaceable_end;
+                        return if is_replaceable { Ok(Vec::new()) } else { Err(error) };
+                    }
+                }
             }
-            Err(error) => Err(io::Error::other(self.fatal.raise(error))),
-        }
+            entries.append(&mut in_memory);
+            Ok(entries)
+        });
+        read.await.map_err(|error| io::Error::other(self.fatal.raise(error)))
     }
 
     /// Locks the memory, or fails if the store has failed.

@@ -32,7 +32,7 @@ use openraft::{
 use crate::{
     blocking::Blocking,
     error::{Fatal, StoreError},
-    log::{Log, LogScrub, LogSetup, LogStats, Skipped},
+    log::{IfLost, Log, LogScrub, LogSetup, LogStats, Skipped},
     type_config::{Entry, LogId, TypeConfig, Vote, encode_entry},
     vfs::Vfs,
 };
@@ -191,7 +191,7 @@ impl LogStore {
     }
 
     /// Returns the encoded entries of `start..end` that fit into one message. The first entry always fits, but none are
-    /// returned if `start` was purged. Blocks on a disk for entries that are no longer in memory.
+    /// returned if `start` was purged, or if one is lost. Blocks on a disk for entries that are no longer in memory.
     pub async fn encoded_entries(&self, start: u64, end: u64) -> io::Result<Vec<Bytes>> {
         let entries = self.clone().limited_get_log_entries(start, end).await?;
         let encoded = |entry: &Entry| {
@@ -201,9 +201,9 @@ impl LogStore {
         Ok(entries.iter().map(encoded).collect())
     }
 
-    async fn read(&self, start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Entry>> {
+    async fn read(&self, start: u64, end: u64, bytes_max: u64, if_lost: IfLost) -> io::Result<Vec<Entry>> {
         let selection = self.0.select(start, end, bytes_max)?;
-        self.0.read(selection).await
+        self.0.read(selection, if_lost).await
     }
 }
 
@@ -213,16 +213,17 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
         let Range { start, end } = half_open(&range);
-        self.read(start, end, u64::MAX).await
+        self.read(start, end, u64::MAX, IfLost::Fail).await
     }
 
     /// Returns the entries of one message to a follower. They are limited in bytes here, because openraft limits only
     /// their count, and one entry may be a megabyte.
     ///
     /// Returns no entries if `start` was purged meanwhile: a later entry in its place would leave a hole in the
-    /// follower's log.
+    /// follower's log. Also returns none if a committed entry is in a lost segment, which the node is about to purge.
+    /// openraft then sends a heartbeat instead, and reads again after 10 ms.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        let mut entries = self.read(start, end, self.0.config.append_bytes_max).await?;
+        let mut entries = self.read(start, end, self.0.config.append_bytes_max, IfLost::ReturnNothing).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {
             entries.clear();
         }
@@ -237,7 +238,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     {
         let Range { start, end } = half_open(&range);
         stream::try_unfold((self.clone(), start), move |(log, start)| async move {
-            let entries = log.read(start, end, log.0.config.append_bytes_max).await?;
+            let entries = log.read(start, end, log.0.config.append_bytes_max, IfLost::Fail).await?;
             if entries.first().is_some_and(|first| first.log_id.index != start) {
                 return Err(io::Error::other(format!("entry {start} was purged before it was applied")));
             }

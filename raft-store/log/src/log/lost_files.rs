@@ -16,7 +16,7 @@
 //!
 //! A segment can't be restored if its file was truncated. Nor can a segment other than the newest be restored if
 //! reading through its descriptor fails. In both cases, the log reports the segment as lost and keeps running, so that
-//! the node can take a snapshot and purge the segment.
+//! the node can take a snapshot and purge the segment. Until then, peers and backups get none of its committed entries.
 //!
 //! While writes are paused, the log doesn't acknowledge any records. To the rest of the node, this looks like a stalled
 //! disk.
@@ -113,9 +113,7 @@ impl Log {
         }
         let segments = self.memory().segments.clone();
         for segment in segments {
-            if segment.file.len().is_ok_and(|bytes| bytes < segment.opened_bytes) {
-                segment.is_lost.store(true, Ordering::Relaxed);
-            }
+            segment.check_length();
         }
     }
 

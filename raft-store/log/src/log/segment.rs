@@ -71,6 +71,13 @@ impl Segment {
         self.is_lost.load(Ordering::Relaxed)
     }
 
+    /// Marks the segment as lost if its file was truncated. An error is ignored, because it may be transient.
+    pub(super) fn check_length(&self) {
+        if self.file.len().is_ok_and(|bytes| bytes < self.opened_bytes) {
+            self.is_lost.store(true, Ordering::Relaxed);
+        }
+    }
+
     pub(super) fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<usize, StoreError> {
         self.file.read_at(bytes, offset).map_err(|error| {
             self.has_failed_read.store(true, Ordering::Relaxed);
