@@ -11,6 +11,8 @@
 //! Invariants
 //! * A voter's snapshot is used only if a majority confirms that voter's state digest (`repair/confirmation.rs`).
 //! * If there is no usable snapshot, the state is left unchanged, and the node tries again later.
+//! * If a file of the state is missing too, the node couldn't restart. It therefore acknowledges nothing from the first
+//!   failed attempt until a replacement is ready or the file returns.
 //! * A read error can be transient. If the state was marked as damaged after such an error but proves to be intact, the
 //!   node keeps the state. Such a false alarm doesn't count towards the limit on repairs (a node that needs too many
 //!   repairs in a short time assumes that its disk is failing).
@@ -74,6 +76,7 @@ pub async fn repair_when_damaged(process: Arc<Process>, group: Arc<Group>) {
             _ = damage.wait_for(Option::is_none) => Ok(()),
             ending = repair_usable_state(&process, &group) => ending,
         };
+        group.log.set_lost_state_file(None);
         if let Err(cause) = ending {
             // Without a receiver the process is exiting anyway.
             let _ = process.end.send(cause);
@@ -96,12 +99,20 @@ async fn repair_usable_state(process: &Process, group: &Group) -> Result<(), Nod
             return Ok(());
         }
         let may_pass = is_read_error(&reason) && Instant::now() < read_error_deadline;
-        if !may_pass && repairer.attempt(&reason, || View::of(group)).await? {
-            break;
+        if !may_pass {
+            checkpoint_if_file_is_missing(group).await;
+            if repairer.attempt(&reason, || View::of(group)).await? {
+                break;
+            }
+            // No payment depends on a read replica's copy.
+            if !process.identity.info.read_replica {
+                group.log.set_lost_state_file(group.state.missing_file().await);
+            }
         }
         sleep(RETRY_PAUSE).await;
     }
 
+    group.log.set_lost_state_file(None);
     let _retained = log_readers.begin(group.repair.index_min());
     // The repair may have succeeded only because the read error has passed.
     if clear_passed_read_error(group).await {
@@ -109,6 +120,20 @@ async fn repair_usable_state(process: &Process, group: &Group) -> Result<(), Nod
     }
     departure::wait_for_turn_to_reopen(process, group).await;
     Err(NodeError::MustReopen)
+}
+
+/// Tries to take a new snapshot if a file of the state is missing, because every other snapshot may have lost it too.
+async fn checkpoint_if_file_is_missing(group: &Group) {
+    if group.state.missing_file().await.is_none() {
+        return;
+    }
+    // An empty state can't be a replacement. Raft's snapshot will fail, but it flushes the state for the next attempt.
+    if group.state.flushed_index() == 0 && group.log_stats.lost_files().is_none() {
+        group.snapshots.trigger().await;
+    }
+    if let Err(error) = group.state.snapshot_flushed_state().await {
+        tracing::warn!(%error, "failed to take a snapshot of the state, because one of its files is missing");
+    }
 }
 
 /// Clears the mark on the state if a read error has caused it, and the state is intact. Returns whether it did.

@@ -341,16 +341,27 @@ impl Snapshots {
     }
 
     fn build_new(&self, engine: &dyn Engine, state_number: u64) -> Result<Snapshot, StoreError> {
+        self.check_directory()?;
+        engine.check_files()?;
+        self.build_from_checkpoint(engine, state_number)
+    }
+
+    /// Fails with a "not found" error if the data directory or the group's directory is lost. Blocks on the disk.
+    pub(crate) fn check_directory(&self) -> Result<(), StoreError> {
+        if self.is_directory_lost() {
+            return Err(StoreError::io("finding", self.shared.directory.snapshots(), io::ErrorKind::NotFound.into()));
+        }
+        Ok(())
+    }
+
+    /// Builds a snapshot from a new checkpoint, and makes it the newest. Blocks on the disk.
+    pub(crate) fn build_from_checkpoint(&self, engine: &dyn Engine, state_number: u64) -> Result<Snapshot, StoreError> {
         let directory = &self.shared.directory;
         let building = directory.snapshots().join(BUILDING);
-        if self.is_directory_lost() {
-            return Err(StoreError::io("finding", directory.snapshots(), io::ErrorKind::NotFound.into()));
-        }
         if directory.is_missing_directory(&directory.snapshots()) {
             directory.create(&directory.snapshots())?;
         }
         directory.remove(&building)?;
-        engine.check_files()?;
         engine.checkpoint(&building)?;
 
         // A block that a query has cached would hide damage on the disk.

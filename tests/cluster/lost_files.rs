@@ -168,6 +168,57 @@ async fn tables_and_snapshots_that_are_deleted_on_all_nodes_are_restored_without
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow; runs in the suite `disks`"]
+async fn nodes_that_all_lose_the_files_named_current_repair_themselves_from_a_new_checkpoint() {
+    for is_flushed in [true, false] {
+        let (cluster, workload) = start_without_purges().await;
+        if is_flushed {
+            take_snapshots(&cluster).await;
+        }
+        delete_on_all_nodes(&cluster, "group-0", "CURRENT");
+        for id in cluster.ids() {
+            until(format!("node {id} has a replacement for its state"), async || {
+                let is_ready = cluster.node(id).data.join("group-0/replacement").exists();
+                (is_ready || cluster.status(id).await.recent_repairs_count > 0).then_some(())
+            })
+            .await;
+        }
+        workload.until_progress(200, "after the deletion").await;
+        assert_restart_loses_nothing(cluster, workload.stop().await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn nodes_that_all_lose_their_manifests_acknowledge_nothing_until_the_files_return() {
+    let (cluster, workload) = start_without_purges().await;
+    take_snapshots(&cluster).await;
+    let lost = Vec::from_iter(cluster.ids().into_iter().flat_map(|id| manifests(&cluster, id)));
+    lost.iter().for_each(|file| fs::rename(file, file.with_extension("moved")).expect("the manifest exists"));
+    assert_nothing_is_acknowledged(&cluster, &workload.history).await;
+    assert_health_says(&cluster, "don't restart it").await;
+
+    lost.iter().for_each(|file| fs::rename(file.with_extension("moved"), file).expect("the manifest was moved"));
+    workload.until_progress(200, "after the manifests have returned").await;
+    assert_restart_loses_nothing(cluster, workload.stop().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
+async fn a_leader_that_loses_its_manifests_is_repaired_from_a_peer() {
+    let (mut cluster, workload) = start_without_purges().await;
+    take_snapshots(&cluster).await;
+    let harmed = cluster.leader().await;
+    manifests(&cluster, harmed).iter().for_each(|file| fs::remove_file(file).expect("the manifest exists"));
+    until(format!("node {harmed} is repaired"), async || {
+        (cluster.status(harmed).await.recent_repairs_count > 0).then_some(())
+    })
+    .await;
+    workload.until_progress(200, "after the repair").await;
+    assert_restart_loses_nothing(cluster, workload.stop().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `disks`"]
 async fn segments_and_identities_that_are_truncated_on_all_nodes_are_replaced() {
     let (mut cluster, workload) = start_without_purges().await;
     let history = workload.stop().await;
@@ -269,6 +320,13 @@ async fn start_without_purges() -> (Cluster, Workload) {
 
 fn segments(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
     damage::files_ending(&cluster.node(id).data, ".segment")
+}
+
+/// Returns RocksDB's manifests in a node's state and snapshots.
+fn manifests(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
+    let mut files = damage::files_under(&cluster.node(id).data);
+    files.retain(|file| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("MANIFEST-")));
+    files
 }
 
 /// Deletes the files with this ending below a directory of each node, and returns their paths.

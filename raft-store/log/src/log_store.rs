@@ -90,6 +90,12 @@ impl LogStore {
         self.0.check_files().await;
     }
 
+    /// Reports a missing file of the state that would prevent a restart, or withdraws the report with `None`. The next
+    /// [check](Self::check_files) treats the file like a lost file of the log that can't be copied back.
+    pub fn set_lost_state_file(&self, description: Option<String>) {
+        self.0.set_lost_state_file(description);
+    }
+
     /// Starts recording the log's durable end in the anchor, if that end has advanced. Returns immediately.
     pub fn update_anchor(&self) {
         self.0.update_anchor();

@@ -26,6 +26,7 @@ use crate::{
     group_directory::GroupDirectory,
     schema::Family,
     snapshot::{Snapshots, is_immutable, is_intact},
+    state_header::StateHeader,
 };
 
 /// How many bytes of values one step reads.
@@ -107,6 +108,36 @@ impl StateReader {
             }
         }
     }
+
+    /// Describes a file of the state that is missing, and can't be copied back. Blocks on the disk.
+    pub async fn missing_file(&self) -> Option<String> {
+        let engine = self.shared.read().flushed.engine.clone();
+        let check = move |snapshots: &Snapshots| {
+            snapshots.check_directory()?;
+            engine.check_files()
+        };
+        match self.snapshots.on_lane(check).await {
+            Err(StoreError::Corrupt(description)) => Some(description),
+            // The log notices a lost directory itself, and other errors may be transient.
+            Ok(()) | Err(_) => None,
+        }
+    }
+
+    /// Builds a snapshot of what was flushed, even if a file of the state is missing, because a checkpoint doesn't need
+    /// every file. Does nothing if the state was never flushed. Blocks on the disk, but never waits for the log.
+    pub async fn snapshot_flushed_state(&self) -> Result<(), StoreError> {
+        let state_number = self.snapshots.state_number();
+        let engine = self.shared.read().flushed.engine.clone();
+        let build = move |snapshots: &Snapshots| {
+            snapshots.check_directory()?;
+            rewrite_lost_pointer(snapshots);
+            if StateHeader::read(&*engine)?.applied.is_some() {
+                snapshots.build_from_checkpoint(&*engine, state_number)?;
+            }
+            Ok::<_, StoreError>(())
+        };
+        self.snapshots.on_lane(build).await
+    }
 }
 
 impl ScrubStep {
@@ -138,13 +169,13 @@ fn verify(reader: &StateReader, part: &Part) -> Result<ScrubStep, StoreError> {
 
 /// Checks that the engine's files, the pointer to the state and the snapshot's manifest exist.
 fn verify_file_names(reader: &StateReader, engine: &dyn Engine) -> Result<ScrubStep, StoreError> {
-    engine.check_files()?;
     let directory = &reader.snapshots.shared().directory;
     if is_pointer_lost(directory) {
         // Installations write the pointer too, on the same lane.
         let snapshots = reader.snapshots.clone();
         drop(reader.blocking.run(Lane::Snapshot, Box::new(move || rewrite_lost_pointer(&snapshots))));
     }
+    engine.check_files()?;
 
     let mut step = ScrubStep::intact(0, None);
     if let Some(newest) = reader.snapshots.newest()

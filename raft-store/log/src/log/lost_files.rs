@@ -12,6 +12,7 @@
 //! |----------------------------------------|-----------------------------------------------------------------------|
 //! | an unpurged segment, or the anchor     | restores the file; if that fails, pauses log writes and keeps trying  |
 //! | the log directory or the identity file | pauses log writes until the directory or file reappears               |
+//! | a file of the state, beyond repair     | pauses log writes for as long as the repair reports the file          |
 //! | a spare or a purged segment            | nothing, because the file's contents aren't needed (`segment.rs`)     |
 //!
 //! A segment can't be restored if its file was truncated. Nor can a segment other than the newest be restored if
@@ -30,7 +31,7 @@
 //! * The anchor is restored before the segments. If the node crashes before all segments are restored, recovery can
 //!   then tell from the anchor that the log is incomplete.
 //!
-//! Not here: lost state files and snapshot files (`raft-store/src/reader/scrub.rs`).
+//! Not here: detecting lost state files and snapshot files (`raft-store/src/reader/scrub.rs`).
 
 use std::{
     io,
@@ -60,6 +61,8 @@ const COPIED_BYTES: usize = 1 << 20;
 pub(super) struct LostFiles {
     /// The reason why the writer must pause, if it must.
     pub(super) unresolved: Option<String>,
+    /// The description of a missing file of the state, while no snapshot can repair the state.
+    of_state: Option<String>,
     /// The last file that was copied back, and when.
     last_copy: Option<(PathBuf, Instant)>,
 }
@@ -97,11 +100,23 @@ impl Log {
             return;
         }
         let log = self.clone();
-        let resolve = move || match log.copy_back_lost_files() {
+        let resolve = move || match log.copy_back_lost_files().and_then(|()| log.check_state_files()) {
             Ok(()) => log.resume_writer(),
             Err(error) => log.pause_writer(&error),
         };
         run_blocking(&*self.blocking, Lane::Log, resolve).await;
+    }
+
+    pub(crate) fn set_lost_state_file(&self, description: Option<String>) {
+        self.memory().lost_files.of_state = description;
+    }
+
+    /// Fails while a file of the state is reported as lost.
+    fn check_state_files(&self) -> Result<(), StoreError> {
+        match self.memory().lost_files.of_state.clone() {
+            Some(description) => Err(StoreError::Corrupt(description)),
+            None => Ok(()),
+        }
     }
 
     /// Rewrites a truncated identity, and marks truncated segments as lost. The next check retries after an error.
@@ -130,6 +145,7 @@ impl Log {
         let is_paused = self.memory().lost_files.unresolved.is_some();
         let segments = self.required_segments();
         is_paused
+            || self.check_state_files().is_err()
             || self.identity.as_ref().is_some_and(|identity| identity.is_lost())
             || matches!(self.is_anchor_in_place(), Ok(false))
             || segments.iter().any(|(_, segment)| matches!(segment.file.is_at(&segment.path), Ok(false)))
