@@ -4,7 +4,7 @@
 use std::{fs, path::Path};
 
 use jangbu_raft_store::{
-    DirectoryStatus, Entry, LogId, StateConfig, StoreEnv, TypeConfig, Vote,
+    DirectoryStatus, Entry, LogId, Vote,
     inspect::Inspector,
     log_id,
     recover::{NewCluster, Survivor},
@@ -15,7 +15,6 @@ use jangbu_raft_store::{
 use openraft::{
     EntryPayload,
     storage::{IOFlushed, RaftLogStorage},
-    type_config::TypeConfigExt,
 };
 
 use crate::harness::*;
