@@ -175,13 +175,7 @@ async fn nodes_that_all_lose_the_files_named_current_repair_themselves_from_a_ne
             take_snapshots(&cluster).await;
         }
         delete_on_all_nodes(&cluster, "group-0", "CURRENT");
-        for id in cluster.ids() {
-            until(format!("node {id} has a replacement for its state"), async || {
-                let is_ready = cluster.node(id).data.join("group-0/replacement").exists();
-                (is_ready || cluster.status(id).await.recent_repairs_count > 0).then_some(())
-            })
-            .await;
-        }
+        until_replacements_are_ready(&cluster).await;
         workload.until_progress(200, "after the deletion").await;
         assert_restart_loses_nothing(cluster, workload.stop().await).await;
     }
@@ -198,6 +192,7 @@ async fn nodes_that_all_lose_their_manifests_acknowledge_nothing_until_the_files
     assert_health_says(&cluster, "don't restart it").await;
 
     lost.iter().for_each(|file| fs::rename(file.with_extension("moved"), file).expect("the manifest was moved"));
+    until_replacements_are_ready(&cluster).await;
     workload.until_progress(200, "after the manifests have returned").await;
     assert_restart_loses_nothing(cluster, workload.stop().await).await;
 }
@@ -348,6 +343,17 @@ fn empty_directory(cluster: &Cluster, id: u64) {
 
 async fn until_they_exist(files: &[PathBuf]) {
     until("the deleted files are back", async || files.iter().all(|file| file.exists()).then_some(())).await;
+}
+
+/// Waits until each node has a replacement for its state, or has installed one.
+async fn until_replacements_are_ready(cluster: &Cluster) {
+    for id in cluster.ids() {
+        until(format!("node {id} has a replacement for its state"), async || {
+            let is_ready = cluster.node(id).data.join("group-0/replacement").exists();
+            (is_ready || cluster.status(id).await.recent_repairs_count > 0).then_some(())
+        })
+        .await;
+    }
 }
 
 async fn assert_health_says(cluster: &Cluster, warning: &str) {
