@@ -122,6 +122,7 @@ suite_docs() {
 }
 
 suite_cluster() {
+    need faketime
     if is_root; then
         need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs
     else

@@ -69,6 +69,8 @@ const AUTHENTICATED: RequiredRoles = RequiredRoles::AnyOf(Roles::of(Role::ALL));
 
 /// The RPCs of the client port other than the ledger's [`OPERATIONS`], in order of their paths.
 pub(crate) const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
+    ("/cluster.v1.Operator/AcceptClock", OPERATE),
+    ("/cluster.v1.Operator/AcknowledgeLogTime", OPERATE),
     ("/cluster.v1.Operator/AddMember", OPERATE),
     ("/cluster.v1.Operator/Audit", AUDIT),
     ("/cluster.v1.Operator/ChangeSuspension", OPERATE),

@@ -1,4 +1,5 @@
-//! Detects clock skew by comparing this node's wall clock with those of its peers.
+//! Detects clock skew by comparing this node's clock with those of its peers. The clocks that are compared are the
+//! nodes' trusted clocks, which ignore large jumps ahead (`trusted_time.rs`).
 //!
 //! A leader whose clock jumps forward by an hour would expire pending transfers an hour too early. To prevent that,
 //! *log time* (the source of log entries' timestamps) follows a node's wall clock only if a majority confirms that
@@ -36,11 +37,12 @@ use crate::{
     environment::Clock,
     log_time::{LogTime, Moment},
     metrics::Metrics,
+    trusted_clock::TrustedClock,
 };
 
 /// This node's verdict on its own clock, and the log time that follows from it.
 pub struct ClockSkew {
-    clock: Arc<dyn Clock>,
+    clock: Arc<TrustedClock>,
     metrics: Arc<Metrics>,
     /// The largest difference at which two clocks still agree.
     max: Duration,
@@ -51,7 +53,7 @@ pub struct ClockSkew {
 }
 
 impl ClockSkew {
-    pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, max: Duration) -> Self {
+    pub fn new(clock: Arc<TrustedClock>, metrics: Arc<Metrics>, max: Duration) -> Self {
         Self {
             clock,
             metrics,
@@ -90,6 +92,7 @@ impl ClockSkew {
         let max_ns = self.max.as_nanos() as i128;
         if is_confirmed_by(&offsets_ns, members, max_ns) {
             self.log_time().confirm(clock);
+            self.clock.confirm(clock);
         }
         self.metrics.clock_offsets(offsets);
 
@@ -104,6 +107,10 @@ impl ClockSkew {
         }
         let majority_offset_ns = contradicted_by(&offsets_ns, members, max_ns);
         *majority_time = majority_offset_ns.map(|offset| Moment { time_ns: (own_ns + offset) as u64, ..clock });
+        if let Some(time) = *majority_time {
+            // If the wall clock has jumped to the majority's time, as after a pause of the machine, this accepts it.
+            self.clock.confirm(time);
+        }
 
         let is_wrong = majority_offset_ns.is_some();
         let changed = self.is_wrong.send_if_modified(|published| {
@@ -156,6 +163,11 @@ impl ClockSkew {
         Duration::from_nanos(self.log_time().ahead_ns(self.read()))
     }
 
+    /// Returns the time of the clocks, from which [`Self::log_time_ahead`] is measured.
+    pub fn clock_time(&self) -> u64 {
+        self.log_time().clock_time(self.read())
+    }
+
     fn log_time(&self) -> MutexGuard<'_, LogTime> {
         self.log_time.lock().unwrap_or_else(poisoned)
     }
@@ -188,6 +200,7 @@ fn contradicted_by(offsets: &[i128], members: usize, max: i128) -> Option<i128> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::environment::Environment;
 
     const MAX: i128 = 1_000;
 
@@ -202,9 +215,14 @@ mod tests {
         }
     }
 
+    fn with_still_clock() -> ClockSkew {
+        let clock = TrustedClock::new(&Environment { clock: Arc::new(Still), ..Environment::production() });
+        ClockSkew::new(Arc::new(clock), Metrics::new(1), Duration::from_secs(1))
+    }
+
     #[test]
     fn timestamps_are_withheld_only_if_the_clock_is_wrong_and_was_never_confirmed() {
-        let clock_skew = ClockSkew::new(Arc::new(Still), Metrics::new(1), Duration::from_secs(1));
+        let clock_skew = with_still_clock();
         let compare = |offset_ns| clock_skew.judge(clock_skew.read(), &[(2, offset_ns), (3, offset_ns)].into(), 3);
         assert!(clock_skew.timestamp().is_some(), "before the first comparison");
         compare(3_600_000_000_000);
@@ -217,7 +235,7 @@ mod tests {
     #[test]
     fn a_wrong_clock_that_was_never_confirmed_stays_wrong_while_peers_are_silent() {
         const HOUR: i128 = 3_600_000_000_000;
-        let clock_skew = ClockSkew::new(Arc::new(Still), Metrics::new(1), Duration::from_secs(1));
+        let clock_skew = with_still_clock();
         let is_wrong = |own: i128, peers: &[i128]| {
             let clock = Moment { time_ns: Still.wall_ns() + own as u64, uptime_ns: 0 };
             clock_skew.judge(clock, &(2..).zip(peers.iter().map(|peer| peer - own)).collect(), 3);

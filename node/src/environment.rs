@@ -10,7 +10,7 @@
 //! Not here: the definitions of the disk interfaces (`raft-store`), which [`StoreEnv`] merely bundles.
 
 use std::{
-    sync::{Arc, atomic::AtomicU64},
+    sync::{Arc, Mutex, atomic::AtomicU64},
     time::SystemTime,
 };
 
@@ -19,13 +19,16 @@ use jangbu_raft_store::StoreEnv;
 use jangbu_transport::{TcpTransport, Transport};
 use tokio::runtime::Handle;
 
-use crate::traces::Traces;
+use crate::{traces::Traces, trusted_time::TrustedTime};
 
 /// The parts of the outside world that a node depends on. An environment is cheap to clone.
 #[derive(Clone)]
 pub struct Environment {
     pub transport: Arc<dyn Transport>,
+    /// The machine's clock, which may jump. Decisions about money or access use `TrustedClock` instead.
     pub clock: Arc<dyn Clock>,
+    /// The state of the node's `TrustedClock`. It is here because it must survive the reopening of the store.
+    pub trusted_time: Arc<Mutex<TrustedTime>>,
     pub entropy: Arc<dyn Entropy>,
     pub store: StoreEnv,
     pub log_lines_lost: LinesLost,
@@ -63,6 +66,7 @@ impl Environment {
             caller_name_without_tls: None,
             transport: Arc::new(TcpTransport),
             clock: Arc::new(SystemClock),
+            trusted_time: Arc::default(),
             entropy: Arc::new(SystemEntropy),
             store: StoreEnv::production(),
         }

@@ -18,6 +18,7 @@ pub mod lag;
 pub mod leader_check;
 pub mod leadership;
 pub mod log_readers;
+pub mod log_time_ahead;
 pub mod membership;
 pub mod pending_recovery;
 pub mod probe;
@@ -56,6 +57,7 @@ use crate::{
         expiry::Expiry,
         leader_check::LeaderCheck,
         leadership::Leadership,
+        log_time_ahead::LogTimeAhead,
         membership::Membership,
         pending_recovery::RecoveryGuard,
         probe::Prober,
@@ -104,6 +106,7 @@ pub struct Group {
     pub disk_space: Arc<DiskSpace>,
     pub backup_lag: Arc<BackupLag>,
     pub outcomes: Arc<Outcomes>,
+    pub log_time_ahead: Arc<LogTimeAhead>,
     pub membership: Arc<Membership>,
     pub administration: Arc<Administration>,
     pub recovery_guard: Arc<RecoveryGuard>,
@@ -137,6 +140,7 @@ impl Group {
         let disk_space = Arc::new(DiskSpace::new(process, state.clone()));
         let backup_lag = Arc::new(BackupLag::new(log.clone(), state.clone(), applied.clone()));
         let outcomes = Arc::new(Outcomes::new(process, state.clone()));
+        let log_time_ahead = Arc::new(LogTimeAhead::new(process, state.clone()));
         let quotas =
             Arc::new(QuotaCheck::new(state.clone(), reader.clone(), disk_space.clone(), metrics.clone(), &config.oidc));
         let membership = Arc::new(Membership {
@@ -197,6 +201,7 @@ impl Group {
             disk_space,
             backup_lag,
             outcomes,
+            log_time_ahead,
             membership,
             administration,
             recovery_guard: Arc::new(recovery_guard),
@@ -250,6 +255,7 @@ impl Group {
         background.spawn(self.snapshots.clone().run());
         background.spawn(self.backup_lag.clone().run());
         background.spawn(self.outcomes.clone().run());
+        background.spawn(self.log_time_ahead.clone().run());
         background.spawn(write_commits(self.log.clone()));
         background.spawn(check_files(self.log.clone()));
     }

@@ -309,6 +309,7 @@ impl Health {
             is_healthy_voter: self.is_healthy_voter(),
             staleness: self.group.reader.staleness(),
             log_time_ahead: self.process.clock_skew.log_time_ahead(),
+            clock_jump: self.process.clock.jump(),
             accounts: self.group.state.accounts_count(),
             backed_up_at: self.group.state.backed_up_at(),
             backup_lag: self.group.backup_lag.age(self.process.clock_skew.reach(head.last_timestamp)),

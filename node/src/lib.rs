@@ -47,6 +47,8 @@ pub mod service;
 pub mod systemd;
 pub mod tls;
 pub mod traces;
+pub mod trusted_clock;
+pub mod trusted_time;
 
 pub use config::NodeConfig;
 pub use environment::Environment;

@@ -19,7 +19,7 @@
 use jangbu_proto::batch::TIME_MAX;
 
 /// Log time that is ahead of the clocks loses one second in this many seconds.
-const SLOWER_BY: u64 = 10;
+pub const SLOWER_BY: u64 = 10;
 
 /// A time, paired with what the monotonic clock showed at that moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -75,7 +75,8 @@ impl LogTime {
         self.lower_bound(clock).saturating_sub(self.clock_time(clock))
     }
 
-    fn clock_time(&self, clock: Moment) -> u64 {
+    /// Returns the clocks' time: the last confirmed time, advanced by the monotonic clock.
+    pub fn clock_time(&self, clock: Moment) -> u64 {
         self.confirmed.map_or(clock.time_ns, |confirmed| confirmed.time_at(clock.uptime_ns))
     }
 

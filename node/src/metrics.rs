@@ -203,6 +203,7 @@ struct RaftGauges {
     voters: Gauge,
     staleness: FloatGauge,
     log_time_ahead: FloatGauge,
+    clock_jump: FloatGauge,
     accounts: Gauge,
     backed_up_at: Gauge,
     backup_lag: Gauge,
@@ -263,6 +264,7 @@ pub struct Readings {
     pub voters: u64,
     pub staleness: Option<Duration>,
     pub log_time_ahead: Duration,
+    pub clock_jump: Duration,
     pub accounts: u64,
     /// The log time of the last complete backup, in nanoseconds since the Unix epoch, or 0 if there was none.
     pub backed_up_at: u64,
@@ -619,6 +621,12 @@ impl RaftGauges {
             Unit::Seconds,
             self.log_time_ahead.clone(),
         );
+        registry.register_with_unit(
+            "clock_jump",
+            "How far the wall clock has jumped ahead of the trusted time; must be 0",
+            Unit::Seconds,
+            self.clock_jump.clone(),
+        );
         registry.register("accounts", "Accounts in the ledger", self.accounts.clone());
         registry.register_with_unit(
             "backup_newest_timestamp",
@@ -752,6 +760,7 @@ impl RaftGauges {
         self.voters.set(now.voters as i64);
         self.staleness.set(now.staleness.map_or(-1.0, |staleness| staleness.as_secs_f64()));
         self.log_time_ahead.set(now.log_time_ahead.as_secs_f64());
+        self.clock_jump.set(now.clock_jump.as_secs_f64());
         self.accounts.set(now.accounts as i64);
         self.backed_up_at.set((now.backed_up_at / 1_000_000_000) as i64);
         self.backup_lag.set(now.backup_lag.as_secs() as i64);

@@ -67,7 +67,7 @@ pub struct Outcomes {
 
 impl Outcomes {
     pub fn new(process: &Process, state: StateReader) -> Self {
-        let clock = process.environment.clock.clone();
+        let clock = process.clock.clone();
         Self {
             cluster: process.config.tls.cluster.clone(),
             state,

@@ -81,7 +81,7 @@ use self::{
     lost_entries::FollowerLogs,
     snapshot_sender::OutgoingSnapshots,
 };
-use crate::{config::Timings, environment::Environment, identity::Identity};
+use crate::{config::Timings, environment::Environment, identity::Identity, trusted_clock::TrustedClock};
 
 /// The only Raft group at present. Every path, record and call names it already.
 pub const GROUP: u32 = 0;
@@ -122,6 +122,7 @@ struct Located {
 pub struct Common {
     pub identity: Arc<Identity>,
     pub timings: Timings,
+    pub clock: TrustedClock,
     pub follower_logs: FollowerLogs,
     pub log_positions: Arc<LogPositions>,
     /// Whether a leader has called this node since it started (`group/leadership.rs`).
@@ -182,6 +183,7 @@ impl Peers {
             was_called_by_leader: watch::Sender::new(false),
             identity,
             timings,
+            clock: TrustedClock::new(environment),
             follower_logs: FollowerLogs::default(),
             outgoing_snapshots: Arc::default(),
             urgent_purge_index: AtomicU64::new(0),

@@ -236,7 +236,7 @@ fn port_of(address: &str) -> u16 {
 fn client_authorizer(process: &Process, group: &Group) -> ClientAuthorizer {
     let credentials = process.config.tls.accepted_cluster().map(|cluster| Credentials {
         cluster,
-        clock: process.environment.clock.clone(),
+        clock: process.clock.clone(),
         tokens: Arc::new(ReplicaTokens { state: group.state.clone(), reader: group.reader.clone() }),
         oidc: start_oidc(process),
     });
@@ -288,7 +288,7 @@ async fn client_server(
 
 fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorServer<OperatorApi>) -> Server {
     let cluster = process.config.tls.accepted_cluster();
-    let clock = process.environment.clock.clone();
+    let clock = process.clock.clone();
     let authorizer = PeerAuthorizer { cluster, clock, envelope_check: group.envelope_check.clone() };
     let backup = BackupApi::new(process.clone(), group.clone());
     let peer = PeerServer::new(PeerApi { process: process.clone(), group: group.clone(), backup })

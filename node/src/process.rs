@@ -27,6 +27,7 @@ use crate::{
     metrics::Metrics,
     peers::{PeerNotice, Peers},
     tls::TlsIdentity,
+    trusted_clock::TrustedClock,
 };
 
 /// The most long polls of one identity. Each poll reads again whenever entries were applied, and a consumer needs one.
@@ -45,6 +46,7 @@ pub struct Process {
     pub tenant_reads: Arc<TenantReads>,
     /// The limit on long polls, which gRPC and HTTP share.
     pub long_polls: Arc<IdentityLimit>,
+    pub clock: Arc<TrustedClock>,
     pub clock_skew: Arc<ClockSkew>,
     /// How much more free space the last refused snapshot needed, or 0. The next purge of the log resets it.
     pub snapshot_shortfall_bytes: Arc<AtomicU64>,
@@ -73,7 +75,7 @@ impl Process {
         let identity = Arc::new(identity);
         let metrics = Metrics::new(config.node_id);
         let limits = &config.limits;
-        let clock = environment.clock.clone();
+        let clock = Arc::new(TrustedClock::new(&environment));
         let to_nodes = tls.map(|tls| tls.peer_transport(environment.transport.clone()));
         let timings = config.network.timings();
         let latency_target = if limits.overload_control { Some(timings.latency_target) } else { None };
@@ -84,7 +86,8 @@ impl Process {
             concurrency: ConcurrencyLimit::new(latency_target, environment.entropy.clone(), metrics.clone()),
             tenant_reads: Arc::new(TenantReads::new(limits.reads_max, metrics.clone())),
             long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "too many long polls for this identity")),
-            clock_skew: Arc::new(ClockSkew::new(clock, metrics.clone(), limits.clock_skew_max())),
+            clock_skew: Arc::new(ClockSkew::new(clock.clone(), metrics.clone(), limits.clock_skew_max())),
+            clock,
             snapshot_shortfall_bytes: Arc::default(),
             draining: watch::Sender::new(false),
             is_leaving: AtomicBool::new(false),

@@ -11,10 +11,13 @@ import os
 import shutil
 import socket
 import ssl
+import subprocess
 import threading
 import time
 from base64 import urlsafe_b64encode
+from collections.abc import Iterator
 
+from deployment import Deployment
 from harness import run, wait_for
 from surroundings import LockedBucket, handler_for
 
@@ -200,6 +203,32 @@ def suspended_writes(deployment):
     deployment.jangbu("suspend", "writes")
     yield
     deployment.jangbu("resume", "writes")
+
+
+def jumped_clock(deployment: Deployment) -> Iterator[None]:
+    """The clock of a single node jumps past the expiry of the application's token."""
+    offset = deployment.directory / "clock-offset"
+
+    def set_clock(seconds_ahead: int) -> None:
+        offset.with_suffix(".new").write_text(f"+{seconds_ahead}")
+        offset.with_suffix(".new").replace(offset)
+
+    # The wrapper owns the library's shared memory, which a killed process would otherwise leave behind.
+    command = ["faketime", "-m", "-f", "+0", "sh", "-c", "printenv LD_PRELOAD FAKETIME_SHARED; cat"]
+    wrapper = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    deployment.enter_context(wrapper)
+    faked = {name: wrapper.stdout.readline().strip() for name in ("LD_PRELOAD", "FAKETIME_SHARED")}
+    faked.update(FAKETIME_TIMESTAMP_FILE=str(offset), FAKETIME_NO_CACHE="1", NO_FAKE_STAT="1")
+    faked.update(FAKETIME_DONT_FAKE_MONOTONIC="1", FAKETIME_FORCE_MONOTONIC_FIX="0")
+    set_clock(0)
+    deployment.jangbu("dev", "kill", 1)
+    run("jangbu", "dev", "restart", "--timeout", "60s", cwd=deployment.directory, env=os.environ | faked)
+    write_token(deployment, "shop", "--expires", "1h")
+    deployment.start_application(token_file=deployment.directory / "shop.token")
+    yield
+    set_clock(7200)
+    yield
+    set_clock(0)
 
 
 def short_overload(deployment):

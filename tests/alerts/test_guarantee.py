@@ -105,6 +105,12 @@ ROWS = [
         problem="writes are suspended",
         pages=dict(JangbuWritesSuspended="suspended"),
     ),
+    Row(
+        incidents.jumped_clock,
+        application_sees="ok",
+        problem="the clock of node 1 has jumped",
+        pages=dict(JangbuClockDrift="has jumped"),
+    ),
     # These incidents must page nobody.
     Row(incidents.short_overload, application_sees="ok", options=incidents.RATE_LIMIT),
     Row(incidents.short_outage, application_sees="ok", nodes=3),

@@ -73,6 +73,8 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/Drain"
         | "cluster.v1.Operator/FinalizeUpgrade"
         | "cluster.v1.Operator/ForgetBackup"
+        | "cluster.v1.Operator/AcceptClock"
+        | "cluster.v1.Operator/AcknowledgeLogTime"
         | "cluster.v1.Operator/SetQuota"
         | "cluster.v1.Operator/ChangeSuspension" => &["operator", "admin"],
         "cluster.v1.Operator/ReadSnapshot"

@@ -59,6 +59,8 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("cluster init", Waiting("cluster init 127.0.0.1:1", PERHAPS)),
     ("cluster status", Waiting("cluster status", UNCHANGED)),
     ("cluster health", Waiting("cluster health", UNCHANGED)),
+    ("cluster accept-clock", Waiting("cluster accept-clock 2027-01-01T00:00:00Z", UNCHANGED)),
+    ("cluster acknowledge-log-time", Waiting("cluster acknowledge-log-time", UNCHANGED)),
     ("cert ca", Brief("files of this machine, each put whole")),
     ("cert node", Brief("files of this machine, each put whole")),
     ("cert client", Brief("files of this machine, each put whole")),

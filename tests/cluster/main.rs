@@ -61,6 +61,7 @@ mod balances;
 mod checker;
 mod chosen_ids;
 mod cli;
+mod clock_jumps;
 mod command;
 mod conventions;
 mod drill;

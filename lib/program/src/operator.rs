@@ -245,6 +245,18 @@ impl Operator {
         self.change("the end of the backup's monitoring", self.client().forget_backup(request)).await
     }
 
+    /// Makes this node follow its clock again after a jump, if the clock shows about `time_ns`.
+    pub async fn accept_clock(&self, time_ns: u64) -> Result<AcceptClockReply, Failure> {
+        let request = self.request(AcceptClockRequest { time_ns });
+        self.change("the acceptance of the clock", self.client().accept_clock(request)).await
+    }
+
+    /// Records that the operator knows how far log time is ahead of the clocks.
+    pub async fn acknowledge_log_time(&self) -> Result<AuditRecord, Failure> {
+        let request = self.request(AcknowledgeLogTimeRequest {});
+        self.change("the acknowledgement of log time", self.client().acknowledge_log_time(request)).await
+    }
+
     /// Opens a stream that reads the node's snapshot. The call has no deadline, so the caller must check for progress.
     pub async fn read_snapshot(
         &self,

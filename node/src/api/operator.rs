@@ -111,6 +111,9 @@ impl Operator for OperatorApi {
             payments_fail_because: self.health.payments_fail_because().unwrap_or_default(),
             warnings: self.health.warnings(),
             log_time_ahead_ms: self.process.clock_skew.log_time_ahead().as_millis() as u64,
+            is_log_time_acknowledged: self.group.log_time_ahead.is_acknowledged(),
+            log_time_ns: self.process.clock_skew.timestamp().map_or(0, |now| now.max(applied.timestamp)),
+            clock_jump_ms: self.process.clock.jump().as_millis() as u64,
             metrics_port: self.metrics_port.into(),
             highest_node_id: self.group.state.highest_node_id(),
             state_damage: self.group.state.damage().borrow().clone().unwrap_or_default(),
@@ -330,6 +333,35 @@ impl Operator for OperatorApi {
         let work = self.drained(undrain, deadline);
         let drained = self.group.administration.audited_if_possible(&caller, action, detail, deadline, work).await;
         drained.map(Response::new).map_err(to_status)
+    }
+
+    async fn accept_clock(
+        &self,
+        request: Request<v1::AcceptClockRequest>,
+    ) -> Result<Response<v1::AcceptClockReply>, Status> {
+        let deadline = deadline(request.metadata(), &self.process.config.limits);
+        let caller = actor(&authorization_for_change(&request, deadline).await?);
+        let time_ns = request.into_inner().time_ns;
+        let detail = format!("node {}, {} s ahead", self.process.config.node_id, self.process.clock.jump().as_secs());
+        let work = async { self.process.clock.accept(time_ns) };
+        let accepted =
+            self.group.administration.audited_if_possible(&caller, "cluster accept-clock", detail, deadline, work);
+        accepted.await.map_err(to_status)?;
+        Ok(Response::new(v1::AcceptClockReply {}))
+    }
+
+    async fn acknowledge_log_time(
+        &self,
+        request: Request<v1::AcknowledgeLogTimeRequest>,
+    ) -> Result<Response<v1::AuditRecord>, Status> {
+        let deadline = deadline(request.metadata(), &self.process.config.limits);
+        let caller = actor(&authorization_for_change(&request, deadline).await?);
+        let administration = &self.group.administration;
+        administration.require_admin_entries(deadline).await.map_err(to_status)?;
+        let note = self.group.log_time_ahead.note();
+        let record = administration.record(&caller, note, deadline).await.map_err(to_status)?;
+        self.group.log_time_ahead.observe(&record);
+        Ok(Response::new(record))
     }
 
     async fn verify(&self, request: Request<v1::VerifyRequest>) -> Result<Response<v1::VerifyReply>, Status> {

@@ -225,6 +225,7 @@ impl Peer for PeerApi {
         Ok(Response::new(DigestsReply {
             digests,
             clock_ns,
+            time_reference: self.process.clock.report(),
             membership: membership.log_id().as_ref().map(convert::log_id_to_wire),
             voter_ids: membership.voter_ids().collect(),
             is_disk_low: disk.is_low,

@@ -419,7 +419,8 @@ impl Administration {
         Ok(self.state.version() >= VERSION_WITH_ADMIN)
     }
 
-    async fn require_admin_entries(&self, deadline: Instant) -> Result<(), CallError> {
+    /// Fails unless the cluster's version supports administrative entries. May block on a quorum.
+    pub async fn require_admin_entries(&self, deadline: Instant) -> Result<(), CallError> {
         if self.has_admin_entries(deadline).await? {
             return Ok(());
         }

@@ -166,8 +166,13 @@ pub async fn call(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -
     let request =
         envelope::in_header(&link.envelope(), DigestsRequest { envelope: Some(link.envelope()), with_history });
     let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;
-    // Learners send no other requests: a refusal here is how a removed one learns of its removal.
-    Some(reply.map(Response::into_inner).inspect_err(|status| link.note_refusal(status)))
+    match &reply {
+        // A starting node asks before it votes or serves, so it never acts on a jump that its peers are ignoring.
+        Ok(reply) => reply.get_ref().time_reference.iter().for_each(|reference| peers.common.clock.adopt(reference)),
+        // Learners send no other requests: a refusal here is how a removed one learns of its removal.
+        Err(status) => link.note_refusal(status),
+    }
+    Some(reply.map(Response::into_inner))
 }
 
 /// Returns the digests of a reply by log index, or `None` if one of them has the wrong length.

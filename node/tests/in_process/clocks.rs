@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep};
 use crate::harness::{CREATED, Cluster, PATIENCE, pay_once, payment};
 
 const SECOND: i64 = 1_000_000_000;
-const HOUR: i64 = 3_600 * SECOND;
+/// A step that nodes compare with each other's clocks. Each node would ignore a step of over a minute by itself.
+const STEP: i64 = 50 * SECOND;
 
 /// The system's clock, and by how much it is wrong.
 #[derive(Clone, Default)]
@@ -96,17 +97,17 @@ async fn a_leader_with_clock_skew_steps_down_until_it_is_corrected() {
     let peers: Vec<String> = peers.collect();
     let has_compared = |metrics: &str| peers.iter().all(|peer| metrics.contains(peer));
     cluster.until_metrics(wrong, "it has compared its clock", has_compared).await;
-    clocks[wrong as usize - 1].set(HOUR);
+    clocks[wrong as usize - 1].set(STEP);
     cluster.pay(wrong, 4, 1).await;
-    assert!(cluster.log_time_off_by(wrong).await.abs() < 60, "a leap of one clock moves no log time");
+    assert!(cluster.log_time_off_by(wrong).await.abs() < 25, "a leap of one clock moves no log time");
     cluster.until(wrong, "another leads", |status| ![0, wrong].contains(&status.leader_id)).await;
-    assert!(cluster.stamp_off_by(wrong, 1).await.abs() < 60, "log time stays with the majority");
+    assert!(cluster.stamp_off_by(wrong, 1).await.abs() < 25, "log time stays with the majority");
 
     // Made to lead, it hands over again before it stamps anything.
     let elsewhere = cluster.leader(wrong).await;
     let request = MoveLeaderRequest { node_id: wrong };
     let _ = cluster.operator(elsewhere).await.move_leader(request).await;
-    assert!(cluster.stamp_off_by(elsewhere, 2).await.abs() < 60, "log time stays with the majority");
+    assert!(cluster.stamp_off_by(elsewhere, 2).await.abs() < 25, "log time stays with the majority");
     cluster.until(wrong, "another leads again", |status| ![0, wrong].contains(&status.leader_id)).await;
 
     clocks[wrong as usize - 1].set(0);
@@ -121,17 +122,17 @@ async fn a_leader_with_clock_skew_steps_down_until_it_is_corrected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn log_time_ahead_of_all_clocks_advances_and_pending_transfers_expire() {
     let (cluster, clocks) = cluster().await;
-    clocks.iter().for_each(|clock| clock.set(HOUR));
+    clocks.iter().for_each(|clock| clock.set(STEP));
     let deadline = Instant::now() + PATIENCE;
     for id in 1.. {
         cluster.pay(1, id, 1).await;
-        if cluster.log_time_off_by(1).await > 1_800 {
+        if cluster.log_time_off_by(1).await > 25 {
             break;
         }
         assert!(Instant::now() < deadline, "log time follows what a majority confirms");
     }
     clocks.iter().for_each(|clock| clock.set(0));
-    cluster.until(1, "it shows the difference", |status| status.log_time_ahead_ms > 1_800_000).await;
+    cluster.until(1, "it shows the difference", |status| status.log_time_ahead_ms > 25_000).await;
 
     let hold = Transfer { flags: 1 << 1, timeout: 1, ..payment(1_000_000_000, 1) };
     let request = CreateTransfersRequest { transfers: vec![hold] };
@@ -159,21 +160,21 @@ async fn a_dead_learner_does_not_hide_a_wrong_clock() {
     cluster.operator(1).await.add_member(AddMemberRequest { peer_addresses }).await.expect("it is added");
     cluster.until(2, "it knows the learner", |status| status.members.len() == 4).await;
     cluster.kill(4).await;
-    clocks[1].set(HOUR);
+    clocks[1].set(STEP);
     cluster.until_clock_is(2, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_serve_if_all_clocks_differ() {
     let (cluster, clocks) = cluster().await;
-    for (clock, ns) in clocks.iter().zip([-HOUR, 0, HOUR]) {
+    for (clock, ns) in clocks.iter().zip([-STEP, 0, STEP]) {
         clock.set(ns);
     }
     // One that is wrong shows that the clocks were compared …
-    clocks[0].set(HOUR);
+    clocks[0].set(STEP);
     cluster.until_clock_is(2, 1).await;
     // … and with the majority gone, it isn't any more.
-    clocks[0].set(-HOUR);
+    clocks[0].set(-STEP);
     for id in 1..=3 {
         cluster.until_clock_is(id, 0).await;
     }

@@ -56,7 +56,7 @@ pub enum Command {
     /// Run a local cluster: start, stop, status, env, kill, restart.
     #[command(subcommand)]
     Dev(dev::Command),
-    /// Create a cluster, and show its status and health.
+    /// Create a cluster, show its status and health, and resolve clock jumps.
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Issue certificates for CAs, nodes and clients.

@@ -5,4 +5,5 @@ pub mod leader;
 pub mod member;
 pub mod node;
 pub mod quota;
+mod time;
 pub mod upgrade;

@@ -31,7 +31,7 @@ pub struct Health {
     pub voters_serving: usize,
     /// The number of voters that may still fail before writes stop. A negative number says how many are missing.
     pub quorum_margin: Option<i64>,
-    /// The time by which log time is ahead of the clocks. It isn't a problem, because the clocks catch up.
+    /// The time by which log time is ahead of the clocks. [`outages`] decides whether that is a problem.
     log_time_ahead_ms: u64,
     pub problems: Vec<String>,
     pub read_replicas: usize,

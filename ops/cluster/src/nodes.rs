@@ -13,6 +13,7 @@ use std::{
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use jangbu_program::{
+    clock::now_ns,
     failure::{Failure, Kind},
     operator::{ConnectLimit, Operator, USE_A_CERTIFICATE, is_connect_timeout},
     output, text,
@@ -61,6 +62,18 @@ pub async fn any(global: &GlobalOptions) -> Result<(Operator, StatusReply), Fail
 pub async fn reachable(global: &GlobalOptions) -> Result<Operator, Failure> {
     let (operator, _status) = choose(global).await?;
     Ok(operator)
+}
+
+/// Returns the node that [`reachable`] would return, and the cluster's current log time. If the node doesn't report
+/// log time, the result is estimated from this machine's clock.
+pub async fn reachable_with_log_time(global: &GlobalOptions) -> Result<(Operator, u64), Failure> {
+    let (operator, status) = choose(global).await?;
+    let status = status.unwrap_or_default();
+    let log_time_ns = match status.log_time_ns {
+        0 => now_ns().max(status.last_timestamp),
+        reported_ns => reported_ns,
+    };
+    Ok((operator, log_time_ns))
 }
 
 /// Returns the best of the named nodes, with its status or its denial. The first choice is a node with a quorum. The
@@ -331,6 +344,12 @@ pub struct NodeStatus {
     pub warnings: Vec<String>,
     /// The time by which log time is ahead of the clocks, in milliseconds.
     pub log_time_ahead_ms: u64,
+    /// Whether an operator has acknowledged that lead. It is `None` if no acknowledgement is needed or possible.
+    #[serde(skip)]
+    pub is_log_time_acknowledged: Option<bool>,
+    /// The jump of the wall clock that the node is ignoring, in milliseconds, or 0 if there is none.
+    #[serde(skip)]
+    pub clock_jump_ms: u64,
     /// The port for metrics and health checks, or 0 if they are disabled.
     pub metrics_port: u32,
     pub suspension: Suspension,
@@ -491,6 +510,8 @@ impl From<StatusReply> for NodeStatus {
             is_disk_stalled: reply.is_disk_stalled,
             warnings: reply.warnings,
             log_time_ahead_ms: reply.log_time_ahead_ms,
+            is_log_time_acknowledged: reply.is_log_time_acknowledged,
+            clock_jump_ms: reply.clock_jump_ms,
             metrics_port: reply.metrics_port,
             suspension: reply.suspension.unwrap_or_default().into(),
             write_windows: reply.write_windows,

@@ -1,9 +1,11 @@
-//! Finds the outages of a cluster in what its nodes report about clients and backups.
+//! Finds the outages of a cluster in what its nodes report about clients, backups and clocks.
 //!
 //! These problems belong to the whole cluster, and can exist while every node is ready. Each has a critical alert with
-//! the same thresholds (`ops/deploy/prometheus/alerts.yaml`).
+//! the same thresholds (`ops/deploy/prometheus/alerts.yaml`), except for log time that is ahead, which has a warning.
 //!
 //! Not here: how a node collects these outcomes (`node/src/outcomes.rs`, `node/src/group/backup_lag.rs`).
+
+mod clocks;
 
 use std::collections::BTreeMap;
 
@@ -35,6 +37,8 @@ pub enum OutageKind {
     WritesFailing,
     LockedOut,
     BackupBehind,
+    ClockJumped,
+    LogTimeUnacknowledged,
 }
 
 /// Returns the cluster's current outages.
@@ -43,6 +47,8 @@ pub fn find(nodes: &[Node]) -> Vec<Outage> {
     outages.extend(failing_writes(nodes));
     outages.extend(lockouts(nodes));
     outages.extend(lagging_backups(nodes));
+    outages.extend(clocks::jumps(nodes));
+    outages.extend(clocks::unacknowledged_log_time(nodes));
     outages
 }
 
@@ -264,6 +270,20 @@ mod tests {
         assert!(with([300, 121], true));
         assert!(!with([300, 2], true));
         assert!(with([300, 0], false));
+    }
+
+    #[test]
+    fn log_time_far_ahead_is_a_problem_until_any_node_knows_of_an_acknowledgement() {
+        let count = |answers: [Option<bool>; 2]| {
+            let found = problems(|status| {
+                status.log_time_ahead_ms = 61_000;
+                status.is_log_time_acknowledged = answers[status.node_id as usize - 1];
+            });
+            found.len()
+        };
+        assert_eq!(count([Some(false), None]), 1);
+        assert_eq!(count([Some(false), Some(true)]), 0);
+        assert_eq!(count([None, None]), 0, "the nodes must be upgraded before they can record it");
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub const PAGES: &[(&str, Option<&str>)] = &[
     ("writes_failing", Some("JangbuWritesFailing")),
     ("locked_out", Some("JangbuClientLockedOut")),
     ("backup_behind", Some("JangbuBackupBehind")),
+    ("clock_jumped", Some("JangbuClockDrift")),
+    ("log_time_unacknowledged", Some("JangbuLogTimeAhead")),
     ("other_cluster", None),
     ("not_a_member", None),
     ("payments_stalled", Some("JangbuNoLeader")),
@@ -69,6 +71,8 @@ const CRITICAL: &[&str] = &[
     "locked_out",
     "backup_behind",
     "other_cluster",
+    "clock_jumped",
+    "log_time_unacknowledged",
     "not_a_member",
     "payments_stalled",
     "replicas_diverged",
@@ -280,6 +284,8 @@ fn outcome_problems(samples: &[NodeSample]) -> Vec<Problem> {
             OutageKind::WritesFailing => "writes_failing",
             OutageKind::LockedOut => "locked_out",
             OutageKind::BackupBehind => "backup_behind",
+            OutageKind::ClockJumped => "clock_jumped",
+            OutageKind::LogTimeUnacknowledged => "log_time_unacknowledged",
         };
         descriptions.entry(kind).or_default().push(outage.description);
     }

@@ -414,6 +414,21 @@ tests:
               summary: "the clock of node 3 of jangbu differs from the other nodes' clocks"
               runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
+  - name: a clock that has jumped pages, unless it returns within 30 seconds
+    interval: 15s
+    input_series:
+      - { series: 'jangbu_clock_jump_seconds{job="jangbu",node="1"}', values: '0x3 600x20' }
+      - { series: 'jangbu_clock_jump_seconds{job="jangbu",node="2"}', values: '0x3 600x2 0x20' }
+    alert_rule_test:
+      - { alertname: JangbuClockDrift, eval_time: 90s, exp_alerts: [] }
+      - alertname: JangbuClockDrift
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu, node: "1" }
+            exp_annotations:
+              summary: "the clock of node 1 of jangbu has jumped 10m 0s ahead"
+              runbook_url: docs/operating/runbook/JangbuClockDrift.md
+
   - name: log time that is ahead fires while most nodes see it
     interval: 30s
     input_series:

@@ -279,6 +279,7 @@ impl Host {
         let environment = Environment {
             transport: Arc::new(self.transport),
             clock: Arc::new(self.clock),
+            trusted_time: Arc::default(),
             entropy: self.entropy,
             log_lines_lost: Arc::new(|| 0),
             term: Term::default(),

@@ -1,4 +1,4 @@
-//! `jangbu cluster`: creates a cluster, and shows its status and health.
+//! `jangbu cluster`: creates a cluster, shows its status and health, and resolves problems with its time.
 
 use clap::Subcommand;
 use jangbu_cluster::{
@@ -11,7 +11,7 @@ use jangbu_program::{
     output, text,
 };
 
-use crate::cluster_admin::member;
+use crate::cluster_admin::{member, time};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -30,6 +30,18 @@ pub enum Command {
     /// code 3 if a check fails, 4 if there is no leader, and 4 or 5 if no node could be queried.
     #[command(after_help = "Example:\n  jangbu cluster health && echo healthy")]
     Health,
+    /// Make the nodes follow their clocks again after a jump ahead. Use it only if the clocks are right, because log
+    /// time can't move back.
+    #[command(after_help = "Example:\n  jangbu cluster accept-clock 2027-02-17T10:00:00+09:00")]
+    AcceptClock {
+        /// The current time (RFC 3339), from a source other than the nodes' time server. A node refuses if its clock
+        /// differs by more than 5 minutes.
+        #[arg(value_parser = text::timestamp)]
+        current_time: u64,
+    },
+    /// Acknowledge that log time is ahead of the clocks, so that the health check passes until the next jump.
+    #[command(after_help = "Example:\n  jangbu cluster acknowledge-log-time")]
+    AcknowledgeLogTime,
 }
 
 impl Command {
@@ -55,6 +67,8 @@ impl Command {
                 nodes::check_any_answer(&nodes)?;
                 health.verdict()
             }
+            Command::AcceptClock { current_time } => time::accept_clock(global, current_time).await,
+            Command::AcknowledgeLogTime => time::acknowledge_log_time(global).await,
         }
     }
 }

@@ -14,7 +14,6 @@ use clap::{Args, Subcommand};
 use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{
     atomic_file,
-    clock::now_ns,
     failure::{Failure, IoContext as _, Kind},
     interruption, output, text,
 };
@@ -110,7 +109,9 @@ impl Expiry {
     fn at(self, now: u64) -> Result<u64, Failure> {
         match self {
             Expiry::Never => Ok(0),
-            Expiry::At(at) if at <= now => Err(Failure::usage("--expires: the time is in the past")),
+            Expiry::At(at) if at <= now => {
+                Err(Failure::usage("--expires: the time is in the past, according to the cluster"))
+            }
             Expiry::At(at) => Ok(at),
             Expiry::After(time) => Ok(now.saturating_add(time.as_nanos() as u64)),
         }
@@ -123,7 +124,7 @@ struct Token {
     role: &'static str,
     /// The ledgers that the token grants: `all`, or numbers joined with `+`.
     ledgers: String,
-    /// The token's state: valid, expired or revoked, by this machine's clock.
+    /// The token's state: valid, expired or revoked, by log time.
     state: &'static str,
     /// The time of creation. All three times are in RFC 3339, or `-` for never.
     created: String,
@@ -224,10 +225,10 @@ async fn revoke(global: &GlobalOptions, names: &[String]) -> Result<(), Failure>
 /// Generates a secret, registers its hash in the cluster, and shows the secret or saves it in a file. If the call
 /// fails, the file is removed, unless the outcome is unknown.
 async fn create(global: &GlobalOptions, options: Create) -> Result<(), Failure> {
-    let operator = nodes::reachable(global).await?;
+    let (operator, log_time_ns) = nodes::reachable_with_log_time(global).await?;
     let bearer =
         BearerToken::new(&options.name, rand::random()).map_err(|malformed| Failure::usage(malformed.to_string()))?;
-    let expires_at = options.expires.at(now_ns())?;
+    let expires_at = options.expires.at(log_time_ns)?;
     // The secret is saved before the cluster knows the token, because a token without its secret would be useless.
     if let Some(path) = &options.out {
         write_new(path, bearer.to_secret().reveal())?;
@@ -288,8 +289,7 @@ fn write_new(path: &Path, token: &str) -> Result<(), Failure> {
 }
 
 async fn list(global: &GlobalOptions) -> Result<(), Failure> {
-    let operator = nodes::reachable(global).await?;
-    let now = now_ns();
+    let (operator, now) = nodes::reachable_with_log_time(global).await?;
     let tokens: Vec<Token> =
         operator.list_tokens().await?.tokens.into_iter().map(|token| Token::new(token, now)).collect();
     output::show(global.output, &tokens, |tokens| {

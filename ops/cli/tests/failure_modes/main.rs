@@ -27,6 +27,8 @@ const ASK_A_CLUSTER: &[&str] = &[
     "cluster init 127.0.0.1:1",
     "cluster status",
     "cluster health",
+    "cluster accept-clock 2027-01-01T00:00:00Z",
+    "cluster acknowledge-log-time",
     "token create shop --role reader --ledgers all",
     "token list",
     "token revoke shop",

@@ -205,6 +205,15 @@ groups:
           summary: "the clock of node {{ $labels.node }} of {{ $labels.job }} differs from the other nodes' clocks"
           runbook_url: docs/operating/runbook/JangbuClockDrift.md
 
+      - alert: JangbuClockDrift
+        # Payments continue, but they would be misdated for months if all nodes restarted now.
+        expr: jangbu_clock_jump_seconds > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "the clock of node {{ $labels.node }} of {{ $labels.job }} has jumped {{ $value | humanizeDuration }} ahead"
+          runbook_url: docs/operating/runbook/JangbuClockDrift.md
+
       - alert: JangbuLogTimeAhead
         # Two correct clocks may differ by a second. The median keeps a single node with a wrong clock from triggering the alert.
         expr: quantile by (job) (0.5, jangbu_log_time_ahead_seconds) > 2
