@@ -81,7 +81,7 @@ impl WriteOutcome {
     }
 }
 
-/// Why a credential was rejected.
+/// Why a caller was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejection {
     /// The caller presented no credential that names an identity.
@@ -94,16 +94,19 @@ pub enum Rejection {
     NotPermitted,
     /// The client is configured with the id of another cluster.
     WrongCluster,
+    /// A quota has refused the caller's write. This is the only rejection that isn't about the credential.
+    QuotaExceeded,
 }
 
 impl Rejection {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Missing,
         Self::Expired,
         Self::UntrustedCertificate,
         Self::InvalidToken,
         Self::NotPermitted,
         Self::WrongCluster,
+        Self::QuotaExceeded,
     ];
 
     /// Returns the rejection that an error reports, or `None` if the error isn't about the caller.
@@ -126,6 +129,7 @@ impl Rejection {
             Self::UntrustedCertificate => "untrusted_certificate",
             Self::InvalidToken => "invalid_token",
             Self::NotPermitted => "not_permitted",
+            Self::QuotaExceeded => "quota_exceeded",
             Self::WrongCluster => "wrong_cluster",
         }
     }

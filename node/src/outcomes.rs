@@ -4,7 +4,7 @@
 //! `jangbu cluster health` and the alerts therefore also evaluate the outcomes of calls, summed over all nodes.
 //!
 //! * `lockouts` records rejected TLS handshakes and credentials, to detect a client that normally writes but now has
-//!   all its calls rejected (a *lockout*).
+//!   all its calls rejected (a *lockout*). A client whose writes all fail on a quota is locked out too.
 //! * `certificates` records the client certificates of accepted calls, to find those that expire soon.
 //! * `writes` records how each write ended, to compute the fraction of recent writes that failed.
 //!
@@ -62,6 +62,9 @@ pub struct Outcomes {
     is_read_replica: bool,
     writes: WriteCounts,
     lockouts: Mutex<Lockouts>,
+    /// The identities whose writes fail on a quota. They are kept apart from `lockouts`, because neither a read nor a
+    /// request in the log ends such a lockout: a request is logged even if a quota has refused its events.
+    quota_lockouts: Mutex<Lockouts>,
     certificates: Mutex<ClientCertificates>,
 }
 
@@ -77,6 +80,7 @@ impl Outcomes {
             writes: WriteCounts::new(&process.metrics),
             metrics: process.metrics.clone(),
             lockouts: Mutex::default(),
+            quota_lockouts: Mutex::default(),
             certificates: Mutex::default(),
         }
     }
@@ -114,6 +118,23 @@ impl Outcomes {
         }
     }
 
+    /// Starts, continues or ends an identity's lockout by a quota, according to the outcome of its write.
+    fn note_write(&self, name: &str, outcome: WriteOutcome) {
+        match outcome {
+            WriteOutcome::Ok => self.quota_lockouts().remove(name),
+            WriteOutcome::QuotaExceeded => {
+                let unused_last_write_ns = 0;
+                self.quota_lockouts().note_rejection(
+                    name,
+                    Rejection::QuotaExceeded,
+                    unused_last_write_ns,
+                    Instant::now(),
+                );
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the log time of an identity's latest write through any node, which is 0 if that write preceded the
     /// loading of the state. Returns `None` if the identity has never written.
     fn last_write_ns(&self, name: &str) -> Option<u64> {
@@ -133,13 +154,16 @@ impl Outcomes {
         self.writes.windows()
     }
 
-    /// Returns the writers whose calls to this node have all been rejected for at least a minute.
+    /// Returns the writers whose calls to this node have all been rejected for at least a minute, and those whose
+    /// writes have all failed on a quota.
     pub fn locked_out(&self) -> Vec<v1::Lockout> {
         let mut lockouts = self.lockouts();
         lockouts.remove_ended(Instant::now(), |name, last_write_ns| {
             self.is_stopped(name) || self.last_write_ns(name) != Some(last_write_ns)
         });
-        lockouts.lasting()
+        let mut quota_lockouts = self.quota_lockouts();
+        quota_lockouts.remove_ended(Instant::now(), |name, _| self.is_stopped(name));
+        [quota_lockouts.lasting(), lockouts.lasting()].concat()
     }
 
     /// Returns the client certificates in use that should have been renewed by now.
@@ -183,6 +207,10 @@ impl Outcomes {
 
     fn lockouts(&self) -> MutexGuard<'_, Lockouts> {
         self.lockouts.lock().unwrap_or_else(poisoned)
+    }
+
+    fn quota_lockouts(&self) -> MutexGuard<'_, Lockouts> {
+        self.quota_lockouts.lock().unwrap_or_else(poisoned)
     }
 
     fn certificates(&self) -> MutexGuard<'_, ClientCertificates> {
@@ -248,6 +276,7 @@ impl Drop for Tracked {
     fn drop(&mut self) {
         if let Some(outcome) = *self.write_outcome.lock().unwrap_or_else(poisoned) {
             self.outcomes.count_write(outcome);
+            self.outcomes.note_write(self.caller.name(), outcome);
         }
     }
 }

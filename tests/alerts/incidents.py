@@ -14,10 +14,12 @@ import ssl
 import subprocess
 import threading
 import time
+import uuid
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator
 
-from deployment import Deployment
+import jangbu
+from deployment import LEDGER, Deployment
 from harness import run, wait_for
 from surroundings import LockedBucket, handler_for
 
@@ -203,6 +205,31 @@ def suspended_writes(deployment):
     deployment.jangbu("suspend", "writes")
     yield
     deployment.jangbu("resume", "writes")
+
+
+def small_application_at_its_quota(deployment: Deployment) -> Iterator[None]:
+    """A second application sends a twentieth of the writes. All of them are holds, which reach their quota."""
+    stopped = threading.Event()
+    deployment.jangbu("token", "create", "small", "--role", "writer", "--ledgers", "all", "--out", "small.token")
+    settings = dict(ca=deployment.certs / "client-authority.crt", token_file=deployment.directory / "small.token")
+    client = deployment.enter_context(jangbu.Client(deployment.api_addresses, timeout=5, batching=False, **settings))
+
+    def keep_holding() -> None:
+        item = jangbu.Item(amount=1, code=1, sources=[jangbu.Source(1)], to=2)
+        while not stopped.wait(20):
+            with contextlib.suppress(jangbu.Error):
+                client.transactions(LEDGER).hold(str(uuid.uuid4()), [item], timeout=3600)
+            # A read that succeeds must not hide the failing writes.
+            with contextlib.suppress(jangbu.Error):
+                client.transactions(LEDGER).get("unknown")
+
+    start_with_token(deployment)
+    deployment.callback(stopped.set)
+    threading.Thread(target=keep_holding, daemon=True).start()
+    yield
+    deployment.jangbu("quota", "set", "pendings", 0, "--ledger", LEDGER)
+    yield
+    deployment.jangbu("quota", "set", "pendings", "default", "--ledger", LEDGER)
 
 
 def jumped_clock(deployment: Deployment) -> Iterator[None]:

@@ -106,6 +106,12 @@ ROWS = [
         pages=dict(JangbuWritesSuspended="suspended"),
     ),
     Row(
+        incidents.small_application_at_its_quota,
+        application_sees="ok",
+        problem="`token:small` is locked out",
+        pages=dict(JangbuClientLockedOut="quota_exceeded"),
+    ),
+    Row(
         incidents.jumped_clock,
         application_sees="ok",
         problem="the clock of node 1 has jumped",

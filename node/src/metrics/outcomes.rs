@@ -58,7 +58,7 @@ impl OutcomeMetrics {
         for fault in HandshakeFault::ALL {
             drop(self.handshakes_rejected.get_or_create(&ReasonLabels { reason: fault.name() }));
         }
-        for rejection in Rejection::ALL {
+        for rejection in Rejection::ALL.into_iter().filter(|rejection| *rejection != Rejection::QuotaExceeded) {
             drop(self.credentials_rejected.get_or_create(&ReasonLabels { reason: rejection.name() }));
         }
         self.record_lockouts(&[]);

@@ -151,6 +151,7 @@ fn lockout_cause(reason: &str) -> &'static str {
         "untrusted_certificate" => "the nodes don't trust its certificate; check its CA, and the nodes' tls.client.ca",
         "invalid_token" => "the nodes can't verify its token; for OIDC, check that `jangbu oidc keys` is running",
         "not_permitted" => "it doesn't have the role or the ledger that its calls need",
+        "quota_exceeded" => "all its writes fail on a quota; see jangbu quota show",
         "wrong_cluster" => "it is configured with the id of another cluster",
         _ => "see its log",
     }

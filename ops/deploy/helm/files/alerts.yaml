@@ -75,7 +75,7 @@ groups:
         keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} is rejecting every call of a client that used to write: {{ $labels.reason }}"
+          summary: "{{ $labels.job }} is rejecting every write of a client: {{ $labels.reason }}"
           runbook_url: docs/operating/runbook/JangbuClientLockedOut.md
 
       - alert: JangbuClientLockedOut
