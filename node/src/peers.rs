@@ -128,8 +128,8 @@ pub struct Common {
     /// Whether a leader has called this node since it started (`group/leadership.rs`).
     pub was_called_by_leader: watch::Sender<bool>,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
-    /// The last entry of a purge that must not wait for a slow peer, because the disk is filling
-    /// (`group/snapshot_schedule.rs`).
+    /// The last entry of a purge that must not wait for a slow peer, because the disk is filling or a segment is
+    /// lost (`group/snapshot_schedule.rs`).
     pub urgent_purge_index: AtomicU64,
     /// Whether this leader has stopped sending entries, heartbeats and snapshots, so that another node is elected
     /// (`group/watchdog.rs`).

@@ -135,10 +135,11 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
 /// Fails the replication to a peer that holds back an urgent purge. openraft then purges, and sends that peer a
 /// snapshot.
 fn fail_if_behind(answer: append::Answer, urgent_purge_index: u64) -> append::Answer {
-    let is_behind = matches!(&answer, Ok(Ok(Some(matched))) if matched.index < urgent_purge_index);
+    let is_behind = matches!(&answer, Ok(Ok(matched)) if matched.map_or(0, |id| id.index) < urgent_purge_index);
     if is_behind {
         return Err(network_error(
-            "the peer is missing entries that must be purged because the disk is filling up".into(),
+            "the peer is missing entries that must be purged because the disk is filling up or a segment is lost"
+                .into(),
         ));
     }
     answer
