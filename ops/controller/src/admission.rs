@@ -66,7 +66,10 @@ pub(crate) fn admit(
         return Err(Refusal::Wait("the token's pod is neither a voter nor a replica of this release"));
     };
 
-    let mut known = state.voters.get(&voter.name).filter(|known| known.volume_id == request.volume_id);
+    // An old cluster's volume can come back after it was replaced, and its certificates may have expired meanwhile.
+    let old = state.pending_recovery.as_ref().and_then(|recovery| recovery.old_voters.get(&voter.name));
+    let mut known =
+        state.voters.get(&voter.name).into_iter().chain(old).find(|known| known.volume_id == request.volume_id);
     if let Contents::Node { id } = request.contents {
         // A volume gets a second node when its data is discarded, which an old copy of the state doesn't know.
         known = known.filter(|known| known.node_id == id);
@@ -114,6 +117,9 @@ fn new_voter_id(state: &State, seen: &Observation, voter: &Voter) -> Result<u64,
     let Some(leader) = &seen.leader else {
         return Err(Refusal::Problem(Problem::new(Reason::EmptyVolume, &voter.name)));
     };
+    if state.is_changing_to(leader) {
+        return Err(Refusal::Wait("the cluster's id has yet to be recorded"));
+    }
     if voter.node.is_some() || leader.members_at(voter).any(|member| member.answers) {
         return Err(Refusal::Wait("the node that this pod would replace is still responding"));
     }
@@ -129,7 +135,7 @@ fn is_joining(state: &State, leader: &Leader, voter: &Voter) -> bool {
     let Some(enrolled) = state.voters.get(&voter.name) else { return false };
     match leader.member(enrolled.node_id) {
         Some(member) => member.role == Role::Learner,
-        None => leader.can_add(enrolled.node_id),
+        None => !voter.is_of_another_cluster && leader.can_add(enrolled.node_id),
     }
 }
 

@@ -39,6 +39,7 @@ use crate::{
     metrics::Metrics,
     observation::{Observation, Role, claim_name, observe},
     problems::{Problem, Problems, Reason, diagnose},
+    recovery,
     rollout::{self, HealthHistory},
     rotation::Spread,
     state::State,
@@ -123,7 +124,8 @@ impl Controller<'_> {
             self.refresh(&issuer).await?;
         }
 
-        let mut seen = observe(self.config, &self.kubernetes, &self.transport, state.cluster_id()).await?;
+        let (mut seen, leaders) = observe(self.config, &self.kubernetes, &self.transport).await?;
+        recovery::choose_leader(&state, &mut seen, leaders);
         self.health.update(&mut seen);
         learn(&mut state, &seen);
         self.store(&mut secret, &state).await?;
@@ -323,7 +325,7 @@ impl Controller<'_> {
         match action {
             Action::EnterPhase(phase) => {
                 let mut state = state.clone();
-                state.phase = phase.clone();
+                recovery::enter_phase(&mut state, seen, phase.clone());
                 self.store(secret, &state).await.map(drop)
             }
             Action::Bootstrap { client_address, peer_addresses } => {

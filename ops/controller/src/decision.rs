@@ -16,6 +16,7 @@ use crate::{
     config::{PEER_PORT, VOTERS_MIN},
     https,
     observation::{Leader, Observation, Pod, Role, Voter},
+    recovery,
     rollout::{self, Change},
     state::{Phase, State},
 };
@@ -49,6 +50,9 @@ pub(crate) enum Action {
 /// Records what later decisions must know about an observation.
 pub(crate) fn learn(state: &mut State, seen: &Observation) {
     rollout::record_proven(&mut state.proven_revisions, seen);
+    if recovery::is_final(state, seen) {
+        state.pending_recovery = None;
+    }
     let Some(leader) = &seen.leader else { return };
     for (name, enrolled) in &mut state.voters {
         match seen.voters.iter().find(|voter| voter.name == *name) {
@@ -142,7 +146,8 @@ fn join_voter(state: &State, seen: &Observation, leader: &Leader, voter: &Voter)
 
 /// Returns the lowest id of the enrolled voters that have yet to be added.
 fn next_voter_to_add(state: &State, seen: &Observation, leader: &Leader) -> Option<u64> {
-    let enrolled = seen.voters.iter().filter_map(|voter| state.voters.get(&voter.name));
+    let voters = seen.voters.iter().filter(|voter| !voter.is_of_another_cluster);
+    let enrolled = voters.filter_map(|voter| state.voters.get(&voter.name));
     enrolled.map(|voter| voter.node_id).filter(|id| leader.can_add(*id)).min()
 }
 
@@ -174,7 +179,9 @@ fn restart_retired_voter(state: &State, seen: &Observation, leader: &Leader) -> 
 
 /// Returns the voters whose pod may be replaced by a pod of the present revision, with that pod.
 fn replaceable<'a>(state: &'a State, seen: &'a Observation) -> impl Iterator<Item = (&'a Voter, &'a Pod)> {
-    let allowed = seen.voters.iter().filter(|voter| rollout::may_recreate(state, seen, voter));
+    // A pod keeps the volume of a deleted claim, which the old cluster of a pending recovery may need.
+    let unprotected = seen.voters.iter().filter(|voter| !voter.is_claim_deleted || state.pending_recovery.is_none());
+    let allowed = unprotected.filter(|voter| rollout::may_recreate(state, seen, voter));
     allowed.filter_map(|voter| Some((voter, voter.pod.as_ref()?))).filter(|(_, pod)| !pod.is_terminating)
 }
 

@@ -6,6 +6,7 @@
 //!                                                                          ▼
 //!     agent ─► enrollment ─► token ─►  observation ─┬► admission ─► issuance ────► certificates for the pod
 //!                                                   ├► decision, rollout ─► one action on the cluster or on a pod
+//!                                                   ├► recovery ─► the cluster to manage
 //!                                                   └► problems ─► log, metrics, Events
 //! ```
 //!
@@ -44,6 +45,7 @@ mod kubernetes;
 mod metrics;
 mod observation;
 mod problems;
+mod recovery;
 mod rollout;
 mod rotation;
 mod state;

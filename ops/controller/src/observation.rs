@@ -49,7 +49,7 @@ pub(crate) struct Observation {
     pub(crate) surplus_voters: Vec<Voter>,
     /// The replicas' pods that haven't ended.
     pub(crate) replicas: Vec<Pod>,
-    /// The leader, if it has a quorum and belongs to the recorded cluster or to a successor of that cluster.
+    /// The leader of the cluster that the controller manages, if it has a quorum. `recovery::choose_leader` sets it.
     pub(crate) leader: Option<Leader>,
 }
 
@@ -64,8 +64,10 @@ pub(crate) struct Voter {
     pub(crate) is_claim_deleted: bool,
     /// Whether the claim is marked as that of an enrolled volume.
     pub(crate) is_claim_marked: bool,
-    /// The node that answers at the voter's address.
+    /// The node that answers at the voter's address, unless it belongs to another cluster than the leader.
     pub(crate) node: Option<Node>,
+    /// Whether a node of another cluster than the leader's answers at the voter's address.
+    pub(crate) is_of_another_cluster: bool,
     /// For how long the voter has been healthy without a break. `rollout::HealthHistory` sets it.
     pub(crate) healthy_for_s: Option<i64>,
 }
@@ -98,6 +100,21 @@ pub(crate) struct Node {
     pub(crate) is_ready: bool,
     /// What `jangbu cluster health` would list for a ready node, such as a full disk.
     pub(crate) warnings: Vec<String>,
+    pub(crate) cluster: ClusterReport,
+}
+
+/// What a node says about its cluster.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterReport {
+    /// The cluster's id. It is empty while the node is in no cluster.
+    pub(crate) id: String,
+    pub(crate) has_quorum: bool,
+    /// Whether any identity may write.
+    pub(crate) allows_writes: bool,
+    /// The old clusters of a pending recovery. A node other than the survivor may omit them for a moment.
+    pub(crate) pending_ids: Vec<String>,
+    /// The clusters that this cluster has superseded. Only the survivor reports them.
+    pub(crate) superseded_ids: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -105,8 +122,6 @@ pub(crate) struct Leader {
     pub(crate) id: u64,
     pub(crate) client_address: String,
     pub(crate) cluster_id: String,
-    /// The clusters that the leader's cluster has superseded. Only the node that was recovered reports them.
-    pub(crate) predecessor_ids: Vec<String>,
     pub(crate) highest_node_id: u64,
     pub(crate) members: Vec<Member>,
 }
@@ -191,10 +206,6 @@ impl Voter {
 }
 
 impl Leader {
-    fn supersedes(&self, cluster_id: &str) -> bool {
-        self.predecessor_ids.iter().any(|id| id == cluster_id)
-    }
-
     pub(crate) fn member(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -222,13 +233,13 @@ impl Leader {
     }
 }
 
-/// Asks Kubernetes and the voters. Blocks on both, and fails only if Kubernetes does.
+/// Asks Kubernetes and the voters. Blocks on both, and fails only if Kubernetes does. Also returns the nodes that lead
+/// a quorum, in whichever cluster.
 pub(crate) async fn observe(
     config: &Config,
     kubernetes: &Kubernetes,
     transport: &SharedTransport,
-    recorded_id: Option<&str>,
-) -> Result<Observation, Failure> {
+) -> Result<(Observation, Vec<Leader>), Failure> {
     let stateful_set = kubernetes.stateful_set().await?;
     let pods = kubernetes.list("pods").await?;
     let claims = kubernetes.list("persistentvolumeclaims").await?;
@@ -246,10 +257,10 @@ pub(crate) async fn observe(
     for (voter, status) in voters.iter_mut().zip(statuses) {
         let Some(status) = status else { continue };
         let node = node(&status);
-        leaders.extend(leader(node.id, voter, &status));
+        leaders.extend(leader(&node, voter, &status));
         voter.node = Some(node);
     }
-    Ok(Observation {
+    let seen = Observation {
         now_s,
         canary_s: config.canary_seconds.into(),
         revision: present_revision(&stateful_set),
@@ -257,24 +268,9 @@ pub(crate) async fn observe(
         voters,
         surplus_voters,
         replicas,
-        leader: choose_leader(leaders, recorded_id),
-    })
-}
-
-/// Returns the leader that the controller works with, given all nodes that lead a quorum and the recorded cluster id.
-///
-/// A successor of the recorded cluster takes precedence, because the old voters can elect a leader until they learn of
-/// the recovery. The leader of any other cluster is ignored.
-pub(crate) fn choose_leader(mut leaders: Vec<Leader>, recorded_id: Option<&str>) -> Option<Leader> {
-    if let Some(recorded_id) = recorded_id {
-        if leaders.iter().any(|leader| leader.supersedes(recorded_id)) {
-            leaders.retain(|leader| leader.supersedes(recorded_id));
-        } else {
-            leaders.retain(|leader| leader.cluster_id == recorded_id);
-        }
-    }
-    // Two nodes claim to lead only around an election. The next round will know which of them does.
-    if leaders.len() == 1 { leaders.pop() } else { None }
+        leader: None,
+    };
+    Ok((seen, leaders))
 }
 
 async fn status(transport: &SharedTransport, voter: &Voter) -> Option<StatusReply> {
@@ -293,19 +289,30 @@ fn node(status: &StatusReply) -> Node {
         voter_ids: voters.filter_map(|member| member.node.as_ref()).map(|node| node.node_id).collect(),
         is_ready: status.ready,
         warnings,
+        cluster: cluster_report(status),
+    }
+}
+
+fn cluster_report(status: &StatusReply) -> ClusterReport {
+    let old_clusters = status.pending_recovery.iter().flat_map(|recovery| &recovery.old_clusters);
+    let suspension = status.suspension.clone().unwrap_or_default();
+    ClusterReport {
+        id: text::hex(&status.cluster_id),
+        has_quorum: Duration::from_nanos(status.staleness_ns) <= SILENCE_MAX,
+        allows_writes: !suspension.writes_suspended || !suspension.allowed_writers.is_empty(),
+        pending_ids: old_clusters.map(|old| text::hex(&old.cluster_id)).collect(),
+        superseded_ids: status.predecessor_cluster_ids.iter().map(|id| text::hex(id)).collect(),
     }
 }
 
 /// Returns what a node knows as the leader, if it leads a quorum.
-fn leader(id: u64, voter: &Voter, status: &StatusReply) -> Option<Leader> {
-    let has_quorum = Duration::from_nanos(status.staleness_ns) <= SILENCE_MAX;
-    (status.role == "Leader" && has_quorum).then(|| Leader {
-        id,
+fn leader(node: &Node, voter: &Voter, status: &StatusReply) -> Option<Leader> {
+    (status.role == "Leader" && node.cluster.has_quorum).then(|| Leader {
+        id: node.id,
         client_address: voter.client_address(),
-        cluster_id: text::hex(&status.cluster_id),
-        predecessor_ids: status.predecessor_cluster_ids.iter().map(|id| text::hex(id)).collect(),
+        cluster_id: node.cluster.id.clone(),
         highest_node_id: status.highest_node_id,
-        members: status.members.iter().filter_map(|status| member(status, id)).collect(),
+        members: status.members.iter().filter_map(|status| member(status, node.id)).collect(),
     })
 }
 
@@ -339,6 +346,7 @@ fn voter(config: &Config, ordinal: u64, pods: &[Value], claims: &[Value]) -> Vot
         is_claim_deleted: claim.is_some_and(|claim| deletion_time_s(claim).is_some()),
         is_claim_marked: claim.is_some_and(kubernetes::is_marked),
         node: None,
+        is_of_another_cluster: false,
         healthy_for_s: None,
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants
 //! * A change is stored before anything is done or issued because of it (`controller.rs`).
 //! * The phase never goes back, and the highest id never falls.
-//! * The cluster id changes only to that of a successor, which `jangbu recover` creates (`observation.rs`).
+//! * The cluster id changes only to that of a successor, or back while its recovery is pending (`recovery.rs`).
 //! * Neither the name nor the origin of a cluster changes once it has a voter.
 
 use std::collections::BTreeMap;
@@ -31,6 +31,8 @@ pub(crate) struct State {
     pub(crate) replicas: BTreeMap<String, EnrolledReplica>,
     /// The revisions of the StatefulSet with which voters have served well, the oldest first (`rollout.rs`).
     pub(crate) proven_revisions: Vec<String>,
+    /// The recovery that has created the recorded cluster, until that cluster is seen to allow writes.
+    pub(crate) pending_recovery: Option<PendingRecovery>,
 }
 
 impl State {
@@ -59,8 +61,17 @@ impl State {
         self.proven_revisions.contains(&pod.revision)
     }
 
+    /// Returns whether the leader's cluster is about to be recorded in place of another cluster.
+    pub(crate) fn is_changing_to(&self, leader: &Leader) -> bool {
+        self.cluster_id().is_some_and(|id| id != leader.cluster_id)
+    }
+
     /// Returns whether a voter's enrolled node has left the cluster for good, because of a scale-down.
     pub(crate) fn is_retired(&self, leader: &Leader, voter: &Voter) -> bool {
+        // The node may still be a member of the old cluster.
+        if self.pending_recovery.is_some() || self.is_changing_to(leader) {
+            return false;
+        }
         let Some(enrolled) = self.voters.get(&voter.name) else { return false };
         let has_left = leader.member(enrolled.node_id).is_none() && !leader.can_add(enrolled.node_id);
         enrolled.is_scaled_away && has_left && !leader.is_served_by(voter)
@@ -82,6 +93,15 @@ pub(crate) enum Phase {
     Restored,
     /// The cluster with this id was seen with a quorum.
     Running { cluster_id: String },
+}
+
+/// What the controller needs to return to an old cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PendingRecovery {
+    /// The clusters that the recovery would supersede, the oldest first.
+    pub(crate) old_cluster_ids: Vec<String>,
+    /// The voters that were enrolled before the recovery, by the pod's name.
+    pub(crate) old_voters: BTreeMap<String, EnrolledVoter>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -114,6 +134,7 @@ mod tests {
     fn a_stored_state_of_format_2_is_read() {
         let state = State::parse(STORED_FORMAT_2).unwrap();
         assert_eq!(state.phase, Phase::Bootstrapping);
+        assert_eq!(state.pending_recovery, None);
         assert_eq!(state.voters["bank-0"].volume_id, 7);
         assert_eq!(state.replicas["uid-1"].node_id, state.highest_node_id);
     }

@@ -7,8 +7,9 @@ use crate::{
     admission::{Admission, Refusal, accept_restore, admit},
     decision::{Action, decide, disruption_budget, learn},
     enrollment::{Contents, EnrollRequest},
-    observation::{Leader, Member, Node, Observation, Pod, Role, Voter, choose_leader},
+    observation::{ClusterReport, Leader, Member, Node, Observation, Pod, Role, Voter},
     problems::{Problem, Reason, diagnose},
+    recovery::{choose_leader, enter_phase},
     rollout::HealthHistory,
     state::{Phase, State},
 };
@@ -39,15 +40,35 @@ fn member(id: u64, peer_address: String, role: Role) -> Member {
 }
 
 /// Returns the leader that voter 1 becomes after `jangbu recover`.
-fn survivor(cluster_id: &str, predecessor_ids: &[&str]) -> Leader {
+fn survivor(cluster_id: &str) -> Leader {
     Leader {
         id: 1,
         cluster_id: cluster_id.into(),
-        predecessor_ids: predecessor_ids.iter().copied().map(String::from).collect(),
         highest_node_id: 3,
         members: vec![member(1, "v1:7401".into(), Role::Voter)],
         ..Leader::default()
     }
+}
+
+/// Returns the report of a node whose cluster has a quorum, and has suspended writes.
+fn suspended(cluster_id: &str) -> ClusterReport {
+    ClusterReport { id: cluster_id.into(), has_quorum: true, ..ClusterReport::default() }
+}
+
+fn serving(cluster_id: &str) -> ClusterReport {
+    ClusterReport { allows_writes: true, ..suspended(cluster_id) }
+}
+
+fn pending(cluster_id: &str, old_ids: &[&str]) -> ClusterReport {
+    ClusterReport { pending_ids: old_ids.iter().copied().map(String::from).collect(), ..suspended(cluster_id) }
+}
+
+fn armed(cluster_id: &str, old_ids: &[&str]) -> ClusterReport {
+    ClusterReport { superseded_ids: old_ids.iter().copied().map(String::from).collect(), ..suspended(cluster_id) }
+}
+
+fn without_quorum(report: ClusterReport) -> ClusterReport {
+    ClusterReport { has_quorum: false, ..report }
 }
 
 fn problem(reason: Reason, name: &str) -> Result<u64, Refusal> {
@@ -73,6 +94,19 @@ impl World {
         }
         world.settle();
         world
+    }
+
+    /// Returns the pending successor `d` of the cluster `c`, whose only running node is the survivor, node 1. Also
+    /// returns the leader that `c` has if its other nodes come back.
+    fn recovered(count: u64) -> (World, Leader) {
+        let mut world = World::running(count);
+        let mut old_leader = Leader { id: 2, ..world.leader().clone() };
+        old_leader.members[0].answers = false;
+        (2..=count).for_each(|ordinal| world.stop(ordinal));
+        world.report(1, 1, pending("d", &["c"]));
+        world.observe_leaders(vec![Leader { highest_node_id: count, ..survivor("d") }]);
+        assert_eq!(world.settle(), ["record cluster id d"]);
+        (world, old_leader)
     }
 
     fn grow_to(&mut self, count: u64) {
@@ -131,6 +165,7 @@ impl World {
         let created_at_s = self.seen.now_s;
         let voter = self.voter(ordinal);
         voter.node = Some(Node { id, is_ready: true, ..Node::default() });
+        voter.is_of_another_cluster = false;
         voter.pod =
             Some(Pod { revision, created_at_s, running_since_s: Some(0), ready_since_s: Some(0), ..pod(&voter.name) });
         for member in self.seen.leader.iter_mut().flat_map(|leader| &mut leader.members) {
@@ -176,9 +211,15 @@ impl World {
             Some(Leader { id: members[0].id, cluster_id: "c".into(), highest_node_id, members, ..Leader::default() });
     }
 
+    /// Starts a node that reports on its cluster.
+    fn report(&mut self, ordinal: u64, id: u64, cluster: ClusterReport) {
+        self.start(ordinal, id);
+        self.voter(ordinal).node.as_mut().unwrap().cluster = cluster;
+    }
+
     /// Observes several nodes, or one, that each lead a quorum.
     fn observe_leaders(&mut self, leaders: Vec<Leader>) {
-        self.seen.leader = choose_leader(leaders, self.state.cluster_id());
+        choose_leader(&self.state, &mut self.seen, leaders);
     }
 
     /// Takes the most urgent action, and returns its description.
@@ -187,7 +228,7 @@ impl World {
         learn(&mut self.state, &self.seen);
         let action = decide(&self.state, &self.seen).into_iter().next()?;
         match action.clone() {
-            Action::EnterPhase(phase) => self.state.phase = phase,
+            Action::EnterPhase(phase) => enter_phase(&mut self.state, &self.seen, phase),
             Action::Bootstrap { peer_addresses, .. } => {
                 self.elect((1..).zip(peer_addresses).map(|(id, address)| member(id, address, Role::Voter)).collect());
             }
@@ -588,13 +629,9 @@ fn a_restored_cluster_is_adopted_and_never_restored_again() {
 
 #[test]
 fn a_recovered_cluster_is_adopted_and_gets_new_voters_on_empty_volumes() {
-    let mut world = World::running(3);
-    world.stop(2);
-    world.stop(3);
-    world.observe_leaders(vec![survivor("d", &["c"])]);
-    assert_eq!(world.settle(), ["record cluster id d"]);
+    let (mut world, _) = World::recovered(3);
     assert_eq!(world.reasons(), [Reason::VoterDown; 2]);
-    assert_eq!(world.enroll("v2", 2, Contents::Node { id: 2 }), Ok(2), "a superseded volume keeps its data");
+    assert_eq!(world.enroll("v2", 2, Contents::Node { id: 2 }), Ok(2), "an old volume keeps its data");
 
     world.enroll_and_start(2, 77);
     assert_eq!(world.settle(), ["add node 4 at v2:7401", "promote node 4 to voter"]);
@@ -602,35 +639,133 @@ fn a_recovered_cluster_is_adopted_and_gets_new_voters_on_empty_volumes() {
 
 #[test]
 fn a_cluster_that_was_recovered_twice_is_adopted() {
-    let mut world = World::running(3);
-    world.observe_leaders(vec![survivor("e", &["c", "d"])]);
-    assert_eq!(world.settle(), ["record cluster id e"]);
+    for report in [pending("e", &["c", "d"]), armed("e", &["c", "d"])] {
+        let mut world = World::running(3);
+        world.stop(2);
+        world.report(1, 1, report);
+        world.observe_leaders(vec![survivor("e")]);
+        assert!(matches!(world.enroll("v2", 77, Contents::Empty), Err(Refusal::Wait(_))));
+        assert_eq!(world.settle(), ["record cluster id e"]);
+    }
 }
 
 #[test]
 fn a_recovered_copy_and_the_successor_of_another_cluster_are_ignored() {
-    for foreign_leader in [survivor("copy", &[]), survivor("y", &["x"])] {
+    for report in [serving("y"), pending("y", &["x"]), armed("y", &["x"])] {
         let mut world = World::running(3);
         let own_leader = world.leader().clone();
-        world.observe_leaders(vec![foreign_leader.clone()]);
+        world.report(1, 1, report);
+        world.observe_leaders(vec![survivor("y")]);
         assert_eq!(world.step(), None);
         assert_eq!(world.reasons(), [Reason::QuorumLost]);
 
-        world.observe_leaders(vec![foreign_leader, own_leader]);
+        world.report(2, 2, serving("c"));
+        world.observe_leaders(vec![survivor("y"), own_leader]);
         assert_eq!(world.leader().cluster_id, "c");
     }
 }
 
 #[test]
-fn a_successor_is_preferred_to_the_old_leader_and_is_never_given_up_for_it() {
+fn an_old_cluster_with_a_quorum_is_preferred_until_the_survivor_is_armed() {
     let mut world = World::running(3);
     let old_leader = Leader { id: 2, ..world.leader().clone() };
-    world.observe_leaders(vec![old_leader.clone(), survivor("d", &["c"])]);
-    assert_eq!(world.settle(), ["record cluster id d"]);
-
-    world.observe_leaders(vec![old_leader]);
+    world.report(1, 1, pending("d", &["c"]));
+    world.report(2, 2, serving("c"));
+    world.observe_leaders(vec![old_leader.clone(), survivor("d")]);
     assert_eq!(world.step(), None);
-    assert_eq!(world.state.cluster_id(), Some("d"));
+    assert_eq!(world.reasons(), [Reason::VoterDown], "the survivor isn't taken for member 1");
+
+    world.report(1, 1, armed("d", &["c"]));
+    world.observe_leaders(vec![old_leader, survivor("d")]);
+    assert_eq!(world.settle(), ["record cluster id d"]);
+    assert_eq!(world.state.pending_recovery, None);
+}
+
+#[test]
+fn abandoning_a_recovery_costs_one_replacement() {
+    let (mut world, old_leader) = World::recovered(3);
+    world.report(2, 2, serving("c"));
+    world.report(3, 3, serving("c"));
+    world.observe_leaders(vec![survivor("d"), old_leader]);
+    assert_eq!(world.settle(), ["record cluster id c"]);
+    assert_eq!(world.state.pending_recovery, None);
+
+    world.enroll_and_start(1, 77);
+    assert_eq!(world.settle(), ["add node 4 at v1:7401", "promote node 4 to voter", "remove node 1"]);
+}
+
+#[test]
+fn a_node_that_was_added_to_an_abandoned_recovery_is_not_awaited() {
+    let (mut world, old_leader) = World::recovered(5);
+    world.enroll_and_start(5, 55);
+    assert_eq!(world.settle(), ["add node 6 at v5:7401", "promote node 6 to voter"]);
+    world.report(5, 6, pending("d", &["c"]));
+    (2..=4).for_each(|ordinal| world.report(ordinal, ordinal, serving("c")));
+    world.observe_leaders(vec![survivor("d"), old_leader]);
+    assert_eq!(world.settle(), ["record cluster id c"]);
+
+    world.enroll_and_start(1, 77);
+    assert_eq!(world.settle(), ["add node 7 at v1:7401", "promote node 7 to voter", "remove node 1"]);
+}
+
+#[test]
+fn an_old_volume_that_was_replaced_gets_certificates_while_the_recovery_is_pending() {
+    let (mut world, _) = World::recovered(3);
+    assert_eq!(world.enroll("v2", 77, Contents::Empty), Ok(4));
+    assert_eq!(world.enroll("v3", 2, Contents::Node { id: 2 }), problem(Reason::UnknownVolume, "v3"));
+    assert_eq!(world.enroll("v2", 2, Contents::Node { id: 2 }), Ok(2));
+}
+
+#[test]
+fn no_old_volume_is_emptied_or_released_while_the_recovery_is_pending() {
+    let (mut world, _) = World::recovered(3);
+    world.state.voters.get_mut("v3").unwrap().is_scaled_away = true;
+    world.voter(2).is_claim_deleted = true;
+    assert_eq!(world.enroll("v3", 3, Contents::Node { id: 3 }), Ok(3));
+    assert_eq!(world.step(), None);
+
+    world.report(1, 1, armed("d", &["c"]));
+    assert_eq!(world.settle(), ["delete pod v2 because its claim was deleted"]);
+    assert_eq!(world.ask("v3", 3, Contents::Node { id: 3 }), Ok(Admission::Discard));
+}
+
+#[test]
+fn the_controller_never_returns_once_writes_were_allowed() {
+    for report in [without_quorum(armed("d", &["c"])), serving("d")] {
+        let (mut world, old_leader) = World::recovered(3);
+        world.report(2, 2, serving("c"));
+        // The second report is that of a node which hasn't learned that writes were allowed.
+        for report in [report, without_quorum(pending("d", &["c"]))] {
+            world.report(1, 1, report);
+            world.observe_leaders(vec![old_leader.clone()]);
+            assert_eq!(world.step(), None);
+            assert_eq!(world.state.cluster_id(), Some("d"));
+        }
+    }
+}
+
+#[test]
+fn a_successor_that_omits_its_recovery_only_delays_a_return() {
+    let (mut world, old_leader) = World::recovered(3);
+    world.report(1, 1, suspended("d"));
+    world.report(2, 2, serving("c"));
+    world.observe_leaders(vec![survivor("d"), old_leader.clone()]);
+    assert_eq!(world.step(), None);
+
+    // A node that is catching up doesn't have the suspension yet.
+    world.report(1, 1, without_quorum(serving("d")));
+    world.report(2, 2, serving("c"));
+    world.observe_leaders(vec![old_leader]);
+    assert_eq!(world.settle(), ["record cluster id c"]);
+}
+
+#[test]
+fn a_pending_recovery_can_be_replaced_by_the_recovery_of_another_old_volume() {
+    let (mut world, _) = World::recovered(3);
+    world.stop(1);
+    world.report(2, 2, pending("e", &["c"]));
+    world.observe_leaders(vec![Leader { id: 2, ..survivor("e") }]);
+    assert_eq!(world.step().unwrap(), "record cluster id e");
 }
 
 #[test]

@@ -277,6 +277,7 @@ impl Kubernetes {
             voter_ids: self.volumes[&ordinal].voter_ids.clone(),
             is_ready: self.is_ready(ordinal),
             warnings: Vec::from_iter(warns.then(|| "its disk is almost full".to_owned())),
+            ..Node::default()
         })
     }
 
