@@ -380,12 +380,21 @@ class Release(Namespace):
         """Returns the report of `jangbu cluster health`, and fails if it has a problem."""
         return self.jangbu("cluster", "health")
 
-    def resume_writes(self):
-        """Checks that writes are suspended, as they are after a recovery or a restore, and resumes them."""
+    def resume_writes(self, in_backup_pod=False):
+        """Checks that writes are suspended, as they are after a recovery or a restore, and resumes them.
+
+        After a recovery that has read a backup, the command must list that backup, which only the backup's pod can do.
+        """
         report = self.jangbu("cluster", "health", code=UNHEALTHY)
         assert report["suspension"]["writes_suspended"], report
         self.jangbu("account", "create", "--ledger=800", "--code=1", "--timeout=2s", code=UNAVAILABLE)
-        self.toolbox("resume", "writes")
+        if not in_backup_pod:
+            self.toolbox("resume", "writes")
+            return
+        token = self.toolbox("token", "create", "resume", "--role=operator", "--ledgers=all", "--expires=1h")["token"]
+        in_pod = ["exec", "--stdin", "deploy/jangbu-backup", "--"]
+        self.kubectl(*in_pod, "sh", "-c", "umask 077; cat > /tmp/token", input=token)
+        self.kubectl(*in_pod, "jangbu", "resume", "writes", "--token-file=/tmp/token", input="")
 
     def wait_for_ready_voters(self):
         wait_for("ready voters", lambda: sum(map(is_ready, self.pods("voter"))) == self.voters_count)

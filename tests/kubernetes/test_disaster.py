@@ -77,3 +77,4 @@ class Disaster(unittest.TestCase):
             release.upgrade({"backup": location})
             wait_for("voters without the old backup's key", is_upgraded)
             wait_for("a new backup", lambda: archived_index(release, location["s3"]))
+            release.toolbox("backup", "forget", LOCATION["s3"])

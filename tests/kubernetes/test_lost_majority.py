@@ -29,40 +29,90 @@ class LostMajority(unittest.TestCase):
         cluster_id = self.recover("--backup", LOCATION["s3"])
         release.kubectl("delete", "pvc", "data-jangbu-2", "data-jangbu-3")
         self.start_voters()
-        release.toolbox("verify", "--deep", f"--endpoints=jangbu-1.{release.name}.svc:7400")
+        release.toolbox("verify", "--deep", self.survivor_option())
         self.wait_for_voters(cluster_id, [1, 4, 5])
 
         new_location = "s3://bank-backup/second"
         release.upgrade_and_wait({"backup": {"s3": new_location}})
         wait_for("a new backup", lambda: archived_index(release, new_location))
-        self.resume_payments(load.acknowledged)
+        release.toolbox("backup", "forget", LOCATION["s3"])
+        release.verify(load.acknowledged)
+        release.resume_writes(in_backup_pod=True)
+        with release.under_load("the recovered cluster"):
+            pass
 
-    def test_old_voters_that_come_back_stop_and_can_undo_the_recovery(self):
+    def test_an_old_voter_runs_until_writes_are_allowed(self):
         release = self.release = self.enterContext(Release("superseded"))
         self.enterContext(release.explaining_failure())
         release.install()
         with release.under_load("the old cluster") as load:
             pass
-        saved_state = json.dumps({"data": release.get("secret", "jangbu-controller")["data"]})
 
-        # The claims aren't deleted, so the old voters start together with the survivor.
+        # Voter 2 keeps its claim, so it starts together with the survivor.
         self.stop_voters(survivor=1)
         cluster_id = self.recover("--no-backup")
+        release.kubectl("delete", "pvc", "data-jangbu-3")
         self.start_voters()
-        for pod in ("jangbu-2", "jangbu-3"):
-            wait_for(f"the exit of {pod}", lambda pod=pod: "was superseded by cluster" in release.kubectl("logs", pod))
         wait_for("the new cluster id", lambda: self.recorded_cluster_id() == cluster_id)
-        release.lose_volumes("jangbu-3")
-        wait_for("a new voter", lambda: release.members() == {1: True, 4: True})
-        self.assertFalse(is_ready(release.get("pod", "jangbu-2")))
+        old_voter = ["cluster", "status", f"--endpoints=jangbu-2.{release.name}.svc:7400"]
+        wait_for("the old voter", lambda: release.toolbox(*old_voter))
+        self.assertIsNotNone(release.controller_state()["pending_recovery"])
 
-        self.stop_voters(survivor=2)
-        release.kubectl("patch", "secret", "jangbu-controller", "--patch-file=/dev/stdin", input=saved_state)
+        resume = ["resume", "writes", self.survivor_option()]
+        in_toolbox = ["kubectl", "--namespace", release.name, "exec", "deploy/jangbu-toolbox", "--", "jangbu"]
+        self.assertIn("node 2 of the old cluster", run(*in_toolbox, *resume, code=None).stderr)
+        release.toolbox(*resume, "--accept-data-loss")
+        wait_for("the old voter's exit", lambda: "was superseded by cluster" in release.kubectl("logs", "jangbu-2"))
+        wait_for("a final recovery", lambda: release.controller_state()["pending_recovery"] is None)
+
+        release.lose_volumes("jangbu-2")
+        self.wait_for_voters(cluster_id, [1, 4, 5])
+        release.verify(load.acknowledged)
+
+    def test_a_recovery_is_abandoned_after_the_controller_has_added_voters(self):
+        release = self.release = self.enterContext(Release("abandoned"))
+        self.enterContext(release.explaining_failure())
+        release.install()
+        with release.under_load("the old cluster") as load:
+            pass
+        old_cluster_id = self.recorded_cluster_id()
+
+        self.stop_voters(survivor=1)
         cluster_id = self.recover("--no-backup")
-        release.kubectl("delete", "pvc", "data-jangbu-1", "data-jangbu-3")
+        old_volumes = [self.detach_volume(claim) for claim in ("data-jangbu-2", "data-jangbu-3")]
         self.start_voters()
-        self.wait_for_voters(cluster_id, [2, 4, 5])
-        self.resume_payments(load.acknowledged)
+        self.wait_for_voters(cluster_id, [1, 4, 5])
+
+        self.stop_voters(survivor=1)
+        release.kubectl("delete", "pvc", "data-jangbu-2", "data-jangbu-3")
+        for volume in old_volumes:
+            release.kubectl("patch", "pv", volume, "--patch", json.dumps({"spec": {"claimRef": {"uid": None}}}))
+        release.upgrade({"maintenance": {"voters": []}})
+        wait_for("the old cluster id", lambda: self.recorded_cluster_id() == old_cluster_id)
+
+        release.lose_volumes("jangbu-1")
+        self.wait_for_voters(old_cluster_id, [2, 3, 6])
+        release.verify(load.acknowledged)
+        with release.under_load("the old cluster after the recovery"):
+            pass
+
+    def survivor_option(self):
+        return f"--endpoints=jangbu-{self.survivor}.{self.release.name}.svc:7400"
+
+    def detach_volume(self, claim):
+        """Deletes a claim but retains its volume until the test ends, and returns the volume's name."""
+        volume = self.release.get("pvc", claim)["spec"]["volumeName"]
+        policy = self.release.get("pv", volume)["spec"]["persistentVolumeReclaimPolicy"]
+
+        def set_policy(name, label):
+            # The provisioner of run.sh reads the label instead of the policy.
+            patch = {"metadata": {"labels": {"retained": label}}, "spec": {"persistentVolumeReclaimPolicy": name}}
+            self.release.kubectl("patch", "pv", volume, "--patch", json.dumps(patch))
+
+        set_policy("Retain", "true")
+        self.addCleanup(set_policy, policy, None)
+        self.release.kubectl("delete", "pvc", claim)
+        return volume
 
     def stop_voters(self, survivor, read_backup=False):
         self.survivor = survivor
@@ -96,16 +146,10 @@ class LostMajority(unittest.TestCase):
             self.release.kubectl("wait", pod, f"--for={condition}", f"--timeout={PATIENCE_S}s")
 
     def wait_for_voters(self, cluster_id, node_ids):
-        """Waits until the controller has added the voters, while writes are still suspended."""
+        """Waits until the controller has added the voters."""
         self.release.kubectl("rollout", "status", "deploy/jangbu-controller", f"--timeout={PATIENCE_S}s")
         self.assertEqual(self.release.members(), dict.fromkeys(node_ids, True))
         self.assertEqual(self.recorded_cluster_id(), cluster_id)
 
     def recorded_cluster_id(self):
         return self.release.controller_state()["phase"]["running"]["cluster_id"]
-
-    def resume_payments(self, acknowledged):
-        self.release.verify(acknowledged)
-        self.release.resume_writes()
-        with self.release.under_load("the recovered cluster"):
-            pass

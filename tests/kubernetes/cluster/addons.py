@@ -35,7 +35,9 @@ def reconcile_volumes():
         if node and name not in volumes and "volumeName" not in claim["spec"]:
             create_volume(name, claim, node)
     for name, volume in volumes.items():
-        if name.startswith("local-") and volume["status"].get("phase") == "Released":
+        # This label stands for the reclaim policy `Retain`, which every local volume has.
+        is_retained = "retained" in volume["metadata"].get("labels", {})
+        if name.startswith("local-") and volume["status"].get("phase") == "Released" and not is_retained:
             api(f"persistentvolumes/{name}", "DELETE")
             for directory in Path().glob(f"node*/lib/volumes/{name}"):
                 shutil.rmtree(directory)
