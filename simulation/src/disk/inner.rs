@@ -28,6 +28,10 @@ const PLACES: &[(&str, Place)] = &[
 pub(super) fn place_of(path: &Path) -> Option<Place> {
     for component in path.components().rev() {
         let name = component.as_os_str().to_string_lossy();
+        // This file isn't part of the log, and is replaced so often that it would spring the log's traps.
+        if name.starts_with("log-positions") {
+            return None;
+        }
         for &(prefix, place) in PLACES {
             if name.starts_with(prefix) {
                 return Some(place);
