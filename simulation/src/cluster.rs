@@ -34,6 +34,7 @@ mod read_replicas;
 mod recovery;
 mod restarts;
 mod revert;
+mod rollback;
 mod settings;
 mod skipped;
 #[cfg(test)]

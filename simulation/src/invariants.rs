@@ -357,6 +357,10 @@ pub const TABLE: &[Entry] = &[
         name: "a_wrong_replica_is_fenced",
         about: "a replica with a wrong digest is fenced durably, and is never the confirmed source of a repair",
     },
+    Entry {
+        name: "a_rollback_is_detected",
+        about: "a voter on an old copy of its disk is fenced before it votes or acknowledges; a correct node never is",
+    },
     Entry { name: "a_node_stops_only_for_a_reason", about: "a node exits only after a fatal fault" },
     Entry {
         name: "a_node_stops_when_it_is_told_to",

@@ -57,6 +57,7 @@ marks! {
     WAITED_FOR_HEALING = "a write at a deposed leader was acknowledged after the partition" within 100;
     POWER_OFF_AFTER_INSTALL = "a node lost power after it had installed a snapshot" within 60;
     RESTORED_STOPPED = "a follower that had lost acknowledged entries was stopped" within NEVER;
+    ROLLBACK_FENCED = "a voter on an old copy of its disk was fenced" within 400;
     POWER_CUT = "all machines lost power" within 100;
     DIED_RECOVERING = "a node died while it recovered" within 100;
     CRASH_AT_DURABILITY_POINT = "the power failed at a durability point" within 60;

@@ -110,21 +110,32 @@ impl Cluster<'_> {
     /// left alone.
     pub(super) fn save_volume(&mut self, node: Target) -> Revert {
         let node_index = self.resolve(node);
-        let node = &self.nodes[node_index];
-        let Some(engines) = &node.memory_engines else { return Revert::Nothing };
-        let snapshot = VolumeSnapshot { node_index, disk: node.disk.save(), rows: engines.save() };
+        let Some(snapshot) = self.snapshot_volume(node_index) else { return Revert::Nothing };
         Revert::Then(Box::new(FollowUp::RestoreVolume(snapshot)))
     }
 
-    /// Restores a follower's volume and starts it again. Nothing can protect a cluster whose leader, or whose second
-    /// node, loses entries.
+    /// Returns a snapshot of a node's volume, or `None` if the node uses RocksDB.
+    pub(super) fn snapshot_volume(&self, node_index: usize) -> Option<VolumeSnapshot> {
+        let node = &self.nodes[node_index];
+        let engines = node.memory_engines.as_ref()?;
+        Some(VolumeSnapshot { node_index, disk: node.disk.save(), rows: engines.save() })
+    }
+
+    /// Restores a follower's volume and starts it again. The other voters may not have recorded a later log position
+    /// yet, so the node must have a leader that can detect the loss.
     pub(super) fn restore_volume(&mut self, snapshot: VolumeSnapshot, now_ms: u64) {
-        let VolumeSnapshot { node_index, disk, rows } = snapshot;
+        let node_index = snapshot.node_index;
         let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != node_index);
         if !follows_a_leader || self.nodes.iter().any(|node| node.lost) {
             return;
         }
         self.recorder.confirm_fault("disk-restored", Some(node_index));
+        self.restart_from_volume(snapshot, now_ms);
+    }
+
+    /// Powers a node off, and lets it start from an earlier snapshot of its volume.
+    pub(super) fn restart_from_volume(&mut self, snapshot: VolumeSnapshot, now_ms: u64) {
+        let VolumeSnapshot { node_index, disk, rows } = snapshot;
         let revert = self.take_down(node_index, Survival::Nothing);
         self.revert_at(now_ms + DOWN_FOR_RESTORE_MS, revert);
         self.mark_lost(node_index);

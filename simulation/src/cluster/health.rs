@@ -102,7 +102,7 @@ impl Cluster<'_> {
             && node.clock.is_right(now_ns)
     }
 
-    fn are_connected(&self, member: usize, peer: usize) -> bool {
+    pub(super) fn are_connected(&self, member: usize, peer: usize) -> bool {
         let link = Link::new(&self.nodes[member].name, &self.nodes[peer].name);
         let is_impaired = self.active_faults.iter().any(|fault| match &fault.revert {
             Revert::Setting(Setting::Uplink { node_index, .. }) => [member, peer].contains(node_index),

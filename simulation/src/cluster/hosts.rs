@@ -30,6 +30,7 @@ use super::{
     Cluster, NodeState, has_node,
     node_damage::{Divergence, NodeDamage},
     recovery::{AnchorCheck, Recovery},
+    rollback::CopiedLog,
     torn_log::TornLog,
 };
 use crate::{
@@ -79,6 +80,8 @@ pub(super) struct Node {
     pub(super) lost: bool,
     /// The node is lost, and its whole disk was emptied or restored from an older snapshot.
     pub(super) wiped: bool,
+    /// The log to which the fault `disk-rolled-back` has reset the node, until the node is fenced.
+    pub(super) rolled_back_to: Option<CopiedLog>,
     /// The node was replaced or switched off for good, and never starts again.
     pub(super) replaced: bool,
     /// The node is lost, and may not start until it is replaced.
@@ -146,6 +149,7 @@ impl Node {
             outages_count: 0,
             lost: false,
             wiped: false,
+            rolled_back_to: None,
             replaced: false,
             must_stay_down: false,
             disturbances_at_start: 0,

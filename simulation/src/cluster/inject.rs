@@ -4,6 +4,7 @@
 //!     network.rs   partitions, delays, losses         machines.rs   processes, power, binaries, clocks
 //!     disks.rs     slow, full and lost disks          messages.rs   duplicates, replays, losses, snapshot transfers
 //!     damage.rs    damaged files                      divergence.rs a wrong digest
+//!     rollback.rs  an old copy of a disk
 //! ```
 //!
 //! Each returns how to revert the fault when its time is over (`revert.rs`).
@@ -121,6 +122,7 @@ impl Cluster<'_> {
             Kind::WrongDigest { node } => self.falsify_digest(node, now_ms),
             Kind::Wipe { node } => self.wipe(node),
             Kind::DiskRestored { node } => self.save_volume(node),
+            Kind::DiskRolledBack { node } => self.copy_for_rollback(node),
 
             Kind::Snapshot { node } => self.take_snapshot(node),
             Kind::SnapshotCut { end, after } => {
@@ -194,6 +196,7 @@ impl Cluster<'_> {
             FollowUp::TakeSnapshot => self.have_others_take_snapshots(),
             FollowUp::Tamper(fault) => self.message_faults().tamper(fault),
             FollowUp::RestoreVolume(snapshot) => self.restore_volume(snapshot, now_ms),
+            FollowUp::RollBackVolume(snapshot, log) => self.roll_back_volume(snapshot, log, now_ms),
             FollowUp::Clog { node_index, for_ms } => self.clog(node_index, now_ms + for_ms),
             FollowUp::Restart { node_index } => self.request_stop(node_index, now_ms),
             FollowUp::Kill { node_index, for_ms } => self.kill_until(node_index, now_ms + for_ms),

@@ -4,6 +4,7 @@ use jangbu_raft_store::control::VERSION_MAX;
 
 use super::{
     Cluster, NodeState, STOPPING_MAX_MS, divergence::OUTVOTED, hosts::CLEAN_EXIT, recovery::Recovery, revert::Revert,
+    rollback::LOST_LOG_END,
 };
 use crate::{
     invariants::{Binary, Notice},
@@ -57,6 +58,7 @@ impl Cluster<'_> {
                 self.handle_exit(node_index, &why, now_ms);
             }
             self.update_damage(node_index);
+            self.supervise_rollback(node_index, now_ms);
             self.replace_if_due(node_index);
             self.start_if_due(node_index, now_ms);
         }
@@ -165,6 +167,7 @@ impl Cluster<'_> {
         self.check_refusal(node_index, &why);
         self.recorder.line(&self.nodes[node_index].name, "ended", why.clone());
         self.mark_exit(node_index, &why);
+        self.check_rollback_fence(node_index, &why);
         if why == CLEAN_EXIT {
             self.check_final_anchor(node_index, now_ms);
         }
@@ -190,6 +193,7 @@ impl Cluster<'_> {
             ("no space left", &marks::FULL_STOPPED),
             ("lost its data directory", &marks::OLD_ID_REFUSED),
             ("which it had acknowledged", &marks::RESTORED_STOPPED),
+            (LOST_LOG_END, &marks::RESTORED_STOPPED),
         ] {
             if why.contains(part) {
                 self.recorder.mark(mark);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jangbu_raft_store::engine::memory::SavedRows;
 
-use super::{Cluster, NodeState, settings::Setting};
+use super::{Cluster, NodeState, rollback::CopiedLog, settings::Setting};
 use crate::{
     disk::{DiskFaults, SavedDisk},
     injected_fault::InjectedFault,
@@ -72,6 +72,7 @@ pub(super) enum FollowUp {
     TakeSnapshot,
     Tamper(SnapshotFault),
     RestoreVolume(VolumeSnapshot),
+    RollBackVolume(VolumeSnapshot, CopiedLog),
     Clog { node_index: usize, for_ms: u64 },
     Restart { node_index: usize },
     Kill { node_index: usize, for_ms: u64 },

@@ -22,6 +22,7 @@ pub(super) fn reason_until_triggered(kind: &Kind) -> Option<&'static str> {
             Some("no snapshot transfer got that far")
         }
         Kind::DiskRestored { .. } => Some("its node was not a follower, or a node was lost"),
+        Kind::DiskRolledBack { .. } => Some("a voter had recorded no later position, or a node was lost or added"),
         Kind::Snapshot { .. } | Kind::MoveLeader | Kind::Finalize => Some("the operator's command failed"),
         _ => None,
     }

@@ -27,6 +27,7 @@ const COMPLETE: &[&str] = &[
     "data-center-lost",
     "disk-full",
     "disk-restored",
+    "disk-rolled-back",
     "entry-skipped",
     "gradual-partition",
     "kill",

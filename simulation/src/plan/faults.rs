@@ -389,6 +389,11 @@ pub enum Kind {
     DiskRestored {
         node: Target,
     },
+    /// A voter's disk is copied. When the fault's time is over, the voter starts from the copy, if all other voters
+    /// have recorded a later position of its log.
+    DiskRolledBack {
+        node: Target,
+    },
     /// All clients repeat their earlier requests at once.
     RetryStorm,
 }
@@ -481,6 +486,7 @@ pub const KINDS: &[Description] = &[
     // Not drawn: if another fault takes the leader away before it has reached that follower, no protocol can save the
     // entries.
     plain("disk-restored", "a follower's disk is restored from an earlier disk snapshot", 0),
+    plain("disk-rolled-back", "a voter starts from an old copy of its disk, and must be fenced before it votes", 0),
     // Not drawn: the nodes must stay down, and their disks must work, while their logs are changed.
     plain("entry-skipped", "all nodes stop, then restart with a skipped payment in their logs", 0),
     plain("retry-storm", "clients repeat their earlier requests", 2),
@@ -550,6 +556,7 @@ impl Kind {
             Kind::Grow => "grow",
             Kind::Wipe { .. } => "wipe",
             Kind::DiskRestored { .. } => "disk-restored",
+            Kind::DiskRolledBack { .. } => "disk-rolled-back",
             Kind::EntrySkipped => "entry-skipped",
             Kind::RetryStorm => "retry-storm",
         }
@@ -568,6 +575,7 @@ impl Kind {
     fn may_replace_node(&self) -> bool {
         match self {
             Kind::Damage(damage) => damage.damage.is_lasting(),
+            Kind::DiskRolledBack { .. } => true,
             _ => matches!(self, Kind::Wipe { .. } | Kind::DiskRestored { .. } | Kind::Replace { .. }),
         }
     }

@@ -58,6 +58,7 @@ impl Plan {
         plan.add_depositions();
         plan.add_places();
         plan.add_member_changes();
+        plan.add_rollback();
         plan.prepend_gradual_partition();
         plan.add_liveness_phase();
         plan.keep_deterministic();
@@ -666,6 +667,7 @@ impl Kind {
             "grow" => Kind::Grow,
             "wipe" => Kind::Wipe { node },
             "disk-restored" => Kind::DiskRestored { node: draw_follower(nodes, rng) },
+            "disk-rolled-back" => Kind::DiskRolledBack { node },
             "entry-skipped" => Kind::EntrySkipped,
             "retry-storm" => Kind::RetryStorm,
             _ => unreachable!("{name} is not in the table of kinds"),

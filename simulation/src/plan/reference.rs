@@ -175,7 +175,9 @@ pub(super) fn duration(kind: &Kind) -> Option<&'static str> {
         }
         Kind::Kill { .. } | Kind::PowerOff { .. } | Kind::Wipe { .. } => Some("how long the node is down"),
         Kind::CrashLoop { .. } | Kind::TornLog { .. } => Some("how long the node is down after its first crash"),
-        Kind::DiskRestored { .. } => Some("the time between taking the disk snapshot and restoring it"),
+        Kind::DiskRestored { .. } | Kind::DiskRolledBack { .. } => {
+            Some("the time between taking the disk snapshot and restoring it")
+        }
         _ => Some("how long the fault lasts"),
     }
 }

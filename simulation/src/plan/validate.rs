@@ -195,6 +195,7 @@ impl Plan {
             }
             Kind::Damage(Damage { node: Target::Node(index), .. })
             | Kind::WrongDigest { node: Target::Node(index) }
+            | Kind::DiskRolledBack { node: Target::Node(index) }
                 if replicas.contains(index) =>
             {
                 bail!("node: must be a voter, not a read replica")
@@ -205,6 +206,9 @@ impl Plan {
             Kind::DiskRestored { node } => {
                 ensure!(*node != Target::Leader, "node: must be a follower, not the leader");
                 ensure!(self.engine == Engine::Memory, "kind: `disk-restored` requires the `memory` engine");
+            }
+            Kind::DiskRolledBack { .. } if self.engine != Engine::Memory => {
+                bail!("kind: `disk-rolled-back` requires the `memory` engine")
             }
             Kind::Finalize | Kind::RollingUpgrade { back: false, .. } if self.older == 0 => {
                 bail!("kind: `{}` requires nodes that start on the older binary; list them in `older`", kind.name())
@@ -263,7 +267,9 @@ fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
         Kind::SnapshotCut { .. } | Kind::SnapshotDamaged | Kind::SnapshotForeign => {
             fault.for_ms.max(DOWN_FOR_SNAPSHOT_MS_MIN)
         }
-        Kind::DiskRestored { .. } | Kind::CrashLoop { .. } | Kind::TornLog { .. } => fault.for_ms,
+        Kind::DiskRestored { .. } | Kind::DiskRolledBack { .. } | Kind::CrashLoop { .. } | Kind::TornLog { .. } => {
+            fault.for_ms
+        }
         _ => 0,
     };
     fault.at_ms + after_ms

@@ -58,6 +58,24 @@ impl Plan {
         }
     }
 
+    /// Rolls a voter's disk back, in some seeds whose members stay. Either that voter is the leader, or the leader is
+    /// killed just before, so that no leader remembers what the voter has acknowledged.
+    pub(super) fn add_rollback(&mut self) {
+        let mut rng = Rng::new(self.seed, "rollback");
+        if self.engine != Engine::Memory || self.changes_members_from_ms.is_some() || !rng.percent(25) {
+            return;
+        }
+        // The voters poll each other every second. The shortest load leaves time for the replacement.
+        let at_ms = rng.range(500, 2_000);
+        let for_ms = rng.range(2_200, 3_500);
+        let node = super::draw_target(self.nodes, &mut rng);
+        self.insert_fault(Fault { at_ms, for_ms, kind: Kind::DiskRolledBack { node } });
+        if node != Target::Leader {
+            let kind = Kind::Kill { node: Target::Leader };
+            self.insert_fault(Fault { at_ms: at_ms + for_ms - 10, for_ms: rng.range(50, 1_500), kind });
+        }
+    }
+
     /// Begins the load with a gradual partition, and postpones everything else. Among other faults, few calls would
     /// still be waiting when the partition heals.
     pub(super) fn prepend_gradual_partition(&mut self) {
