@@ -1,6 +1,8 @@
 //! Backup and restore: to the newest entry or to a point in time, with the same digest; damaged backups are refused by
 //! name.
 
+mod lost_history;
+
 use std::{
     fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
@@ -30,8 +32,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::access_control::metrics;
 use crate::command::{
-    CONFLICT, DENIED, GENERAL, SUCCESS, UNAVAILABLE, UNHEALTHY, USAGE, assert_exit_code, exits, exits_standalone,
-    json_standalone, output_of,
+    CONFLICT, DENIED, GENERAL, SUCCESS, UNAVAILABLE, UNHEALTHY, USAGE, assert_exit_code, exits, exits_at,
+    exits_standalone, json_standalone, output_of,
 };
 use crate::export::{assert_wallet_rules_hold, transactions, wallet, write_wallet};
 use crate::interrupted_commands::{INTERRUPTED, interrupted};
@@ -175,6 +177,21 @@ fn restore_to(bank: &Bank, node: &Node) {
         "dc-4",
     ]);
     assert_ne!(told["cluster_id"].as_str(), bank.list()["cluster_id"].as_str(), "the new cluster has an id of its own");
+}
+
+/// Waits until a node monitors a continuous backup, and returns its location.
+pub(crate) async fn until_monitored(cluster: &Cluster, id: u64) -> String {
+    let monitored = async || cluster.status(id).await.continuous_backups.pop();
+    until(format!("node {id} monitors a backup"), monitored).await.location
+}
+
+/// Checks that the only node of a new cluster monitors the old cluster's backup until an operator forgets it.
+async fn assert_is_monitored_until_forgotten(bank: &Bank, id: u64) {
+    until("the node is ready", async || bank.cluster.status(id).await.ready.then_some(())).await;
+    assert_eq!(until_monitored(&bank.cluster, id).await, bank.location());
+    exits_at(SUCCESS, &bank.cluster, &[id], &["backup", "forget", &bank.location()]);
+    let is_forgotten = async || bank.cluster.status(id).await.continuous_backups.is_empty().then_some(());
+    until("the old backup is forgotten", is_forgotten).await;
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
@@ -741,6 +758,7 @@ async fn following_ends_when_a_restored_cluster_answers_instead_of_the_lost_one(
     bank.cluster.new_node(4);
     let following = bank.follow("follow.log");
     until("it follows", async || following.output().contains("archived_to").then_some(())).await;
+    until_monitored(&bank.cluster, 1).await;
     bank.archives(bank.status().await.applied_index).await;
     bank.cluster.node_mut(1).kill();
     until("it waits", async || following.output().contains("waiting:").then_some(())).await;
@@ -750,6 +768,7 @@ async fn following_ends_when_a_restored_cluster_answers_instead_of_the_lost_one(
     bank.cluster.node_mut(4).start();
     following.ended("another cluster answers").await.assert_gave_up_saying(&["contains backups of cluster"]);
     assert_eq!(bank.list()["backups"], archived["backups"]);
+    assert_is_monitored_until_forgotten(&bank, 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -757,6 +776,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     let mut bank = Bank::open(3).await;
     let following = bank.follow("follow.log");
     until("it follows", async || following.output().contains("archived_to").then_some(())).await;
+    until_monitored(&bank.cluster, 3).await;
     replicas_agree(&bank.cluster).await;
     bank.cluster.node_mut(3).kill();
     let workload = Workload::start_at(&bank.cluster, &[1, 2], Payments::default()).await;
@@ -780,6 +800,7 @@ async fn a_location_from_before_a_recovery_is_neither_continued_nor_verified() {
     for step in ["run", "run", "verify"] {
         exits(SUCCESS, &bank.cluster, &["backup", step, &new]);
     }
+    assert_is_monitored_until_forgotten(&bank, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

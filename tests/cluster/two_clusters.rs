@@ -1,9 +1,9 @@
 //! A client whose endpoints belong to two clusters uses only one of them.
 
 use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, CreateTransferStatus, reason};
-use jangbu_tests::{Cluster, DEADLINE, Settings, open_accounts, payment};
+use jangbu_tests::{Cluster, DEADLINE, Settings, damage, open_accounts, payment};
 
-use crate::command::{CONFLICT, SUCCESS, exits};
+use crate::command::{CONFLICT, SUCCESS, exits, json_output};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_is_not_booked_in_another_cluster_and_the_error_says_what_to_do() {
@@ -62,4 +62,12 @@ async fn the_command_keeps_to_the_cluster_that_it_is_given() {
     let location = backups.path().to_str().unwrap();
     exits(SUCCESS, &foreign, &["backup", "run", location]);
     run(CONFLICT, &format!("backup prune {location} --keep 1"), &foreign_first);
+
+    // Without --cluster-id, `prune` compares the location with the cluster that it is connected to.
+    exits(SUCCESS, &foreign, &["backup", "run", location]);
+    let files_count = damage::files_under(backups.path()).len();
+    exits(CONFLICT, &own, &["backup", "prune", location, "--keep", "1"]);
+    assert_eq!(damage::files_under(backups.path()).len(), files_count);
+    let pruned = json_output(&own, &["backup", "prune", location, "--keep", "1", "--endpoints", ""]);
+    assert_eq!(pruned["full_backups_removed"], 1, "{pruned}");
 }
