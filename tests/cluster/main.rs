@@ -41,7 +41,7 @@
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     transactions           a step is booked once and reported truly, also after a crash and in a failover
 //!     older_version          the services continue from an older binary's files
-//!     recover                a recovery keeps the most recent history, and the old nodes stop when they come back
+//!     recover                a recovery keeps the most recent history, and stops the old nodes once writes are allowed
 //!     suspension             a suspended write is never booked, and a suspended identity can do nothing
 //!     skip_entry             requests that stop every node are skipped on all, and never executed
 //!     inspect                a stopped node's directory can be read without changing it

@@ -111,11 +111,10 @@ async fn a_node_removed_while_it_was_away_is_notified_and_ends() {
 
     let mut gone = cluster.detach(gone);
     let term = cluster.status(leader).await.term;
-    // Each time it is started.
-    for _ in 0..2 {
+    for how in ["reported by node", "recorded in its data directory"] {
         gone.start();
         let ended = gone.ended("it was removed").await;
-        ended.assert_gave_up_saying(&["was removed from the cluster (reported by node", "Don't start it again"]);
+        ended.assert_gave_up_saying(&[&format!("was removed from the cluster ({how}"), "Don't start it again"]);
     }
     workload.until_progress(100, "without the node that was removed").await;
     assert_eq!(cluster.status(leader).await.term, term, "it didn't disturb the others");

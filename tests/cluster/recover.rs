@@ -1,6 +1,7 @@
 //! `jangbu recover`: what it refuses, what it takes from a backup, and that it survives a crash.
 
 mod checklist;
+mod pending;
 
 use std::{fs, path::Path, process::Command};
 
@@ -108,6 +109,7 @@ async fn a_recovery_that_would_lose_or_fork_the_ledger_is_refused() {
     incident.lose_the_majority();
     let advice = refusal(&[&survivor, "--no-backup", "--compare", &better]);
     assert!(advice.contains("recover node 1 instead, on its own machine"), "{advice}");
+    assert_preview_shows_both_logs(&better, &survivor);
     assert!(refusal(&[&survivor, "--backup", &backup, "--accept-data-loss-after", "1"]).contains("not 1"));
 
     let with_gap = format!("{backup}-gap");
@@ -117,12 +119,55 @@ async fn a_recovery_that_would_lose_or_fork_the_ledger_is_refused() {
     assert!(advice.contains(&format!("jangbu backup restore {with_gap} --into")), "{advice}");
 
     let (preview, _) = exits_standalone(CONFLICT, &["recover", &survivor, "--backup", &backup]);
-    assert!(preview.contains("The old cluster will be stopped"), "{preview}");
+    assert!(preview.contains("The old cluster isn't stopped until you allow writes"), "{preview}");
     let report = recover(&[&survivor, "--backup", &backup]);
     assert!(report["backup_entries_count"].as_u64() > Some(0), "{report}");
     assert!(refusal(&[&survivor, "--backup", &backup]).contains("already the only voter"));
     assert!(refusal(&[&better, "--no-backup", "--compare", &survivor]).contains("would create a second ledger"));
     incident.assert_nothing_is_lost().await;
+}
+
+/// Checks the preview of a recovery that compares two of three voters, and so claims that nothing is lost.
+fn assert_preview_shows_both_logs(recent: &str, outdated: &str) {
+    let arguments = ["recover", recent, "--no-backup", "--compare", outdated];
+    let (preview, _) = exits_standalone(CONFLICT, &arguments);
+    assert!(preview.contains("No acknowledged payment is lost"), "{preview}");
+    assert!(preview.contains("isn't an earlier copy"), "{preview}");
+
+    let (json, _) = exits_standalone(CONFLICT, &[&arguments[..], &["-o", "json"]].concat());
+    let report: Value = serde_json::from_str(&json).expect("the output is JSON");
+    let logs = [&report["compared"][0], &report["compared"][1]];
+    assert!(logs[0]["last_index"].as_u64() > logs[1]["last_index"].as_u64(), "{report}");
+    for (directory, log) in [recent, outdated].into_iter().zip(logs) {
+        let index = log["last_index"].to_string();
+        let cells = [directory, index.as_str(), log["last_time"].as_str().expect("a time")];
+        assert!(preview.lines().any(|row| cells.iter().all(|cell| row.contains(*cell))), "{preview}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_node_is_refused_and_the_suggested_restore_works() {
+    let Incident { mut cluster, backup, .. } = Incident::prepare().await;
+    cluster.new_node(4).start();
+    cluster.add_member(4).await;
+    cluster.remove_member(3).await;
+    exits_at(SUCCESS, &cluster, &[1, 2], &["backup", "run", &backup]);
+    let removed = data_dir(&cluster, 3);
+
+    // Only the backup knows of the removal, and that the id 4 is taken.
+    let advice = refusal(&[&removed, "--backup", &backup]);
+    let (_, restore) = advice.rsplit_once(": jangbu ").expect("the advice ends with a command");
+    let restore = restore.replace("EMPTY_DIR", &format!("{backup}-restored"));
+    exits_standalone(SUCCESS, &restore.split_whitespace().collect::<Vec<_>>());
+
+    cluster.node_mut(3).start();
+    cluster.node_ended(3, "it was removed").await;
+    cluster.kill_all();
+    let advice = refusal(&[&removed, "--no-backup"]);
+    assert!(advice.contains("node 3 was removed from the cluster"), "{advice}");
+    recover(&[&removed, "--no-backup", "--copy"]);
+    cluster.node_mut(3).start();
+    cluster.until_serving().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,6 +220,8 @@ async fn an_old_node_that_cannot_repair_its_state_is_stopped_too() {
     let mut damaged = cluster.detach(1);
     recover(&[&data_dir(&cluster, 3), "--no-backup"]);
     cluster.node_mut(3).start();
+    cluster.until_serving().await;
+    exits(SUCCESS, &cluster, &["resume", "writes"]);
 
     fs::write(damaged.data.join("group-0/state-0/CURRENT"), "damaged").expect("the state is there");
     damaged.start();
@@ -188,6 +235,8 @@ async fn a_second_recovery_of_a_superseded_cluster_names_the_first_successor() {
     old_nodes.iter_mut().for_each(Node::kill);
     let report = recover(&[&data_dir(&cluster, 3), "--backup", &backup]);
     cluster.node_mut(3).start();
+    cluster.until_serving().await;
+    exits(SUCCESS, &cluster, &["resume", "writes"]);
     old_nodes[1].start();
     old_nodes[1].ended("its cluster was superseded").await;
     cluster.kill_all();
@@ -212,7 +261,8 @@ async fn a_recovered_copy_does_not_stop_the_cluster_even_at_a_members_address() 
     recover(&[&original, "--no-backup", "--copy"]);
     cluster.node_mut(3).start();
 
-    cluster.status(3).await;
+    until("the copy is ready", async || cluster.status(3).await.ready.then_some(())).await;
+    exits_at(SUCCESS, &cluster, &[3], &["resume", "writes"]);
     cluster.node_mut(1).kill();
     cluster.node_mut(1).start();
     cluster.leader_among(&[1, 2]).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jangbu_proto::{
     cluster::v1::{
         AppendRequest, ConditionRequest, DigestsRequest, EchoRequest, Envelope, ForwardRequest, IdentifyRequest,
-        ProbeRequest, ReadIndexRequest, RecordRequest, TransferLeaderRequest, Vote, VoteRequest,
+        ProbeRequest, ReadIndexRequest, RecordRequest, SupersedeRequest, TransferLeaderRequest, Vote, VoteRequest,
         peer_client::PeerClient,
     },
     reason::details,
@@ -81,6 +81,7 @@ async fn every_peer_call_requires_a_valid_envelope() {
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(|_| ()),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(|_| ()),
         peer.condition(ConditionRequest { envelope: envelope.clone(), requires_quorum: false }).await.map(|_| ()),
+        peer.supersede(SupersedeRequest { envelope: envelope.clone(), accepts_data_loss: true }).await.map(|_| ()),
         peer.probe(ProbeRequest { envelope: envelope.clone() }).await.map(|_| ()),
         peer.echo(EchoRequest { envelope: envelope.clone(), ..EchoRequest::default() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope, with_history: false }).await.map(|_| ()),

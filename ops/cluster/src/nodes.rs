@@ -790,6 +790,28 @@ mod tests {
     }
 
     #[test]
+    fn a_pending_successor_is_the_main_cluster_only_while_the_old_cluster_has_no_quorum() {
+        let old = |staleness_ns| StatusReply { cluster_id: vec![1].into(), staleness_ns, ..StatusReply::default() };
+        let recovery = v1::PendingRecovery {
+            cluster_id: vec![2].into(),
+            survivor_id: 3,
+            old_clusters: vec![v1::OldCluster { cluster_id: vec![1].into(), ..v1::OldCluster::default() }],
+        };
+        let new = || StatusReply { cluster_id: vec![2].into(), pending_recovery: Some(recovery.clone()), ..old(0) };
+        let main_of = |statuses: [StatusReply; 3]| {
+            let addresses = ["a", "b", "c"].map(String::from);
+            let answers: Answers = addresses.into_iter().zip(statuses.map(Ok)).collect();
+            main_cluster_id(&answers).unwrap()
+        };
+        assert_eq!(main_of([old(0), new(), new()]), "01");
+        assert_eq!(main_of([old(u64::MAX), old(u64::MAX), new()]), "02");
+
+        // Another node may not have applied the entry that allows writes yet.
+        let armed = StatusReply { predecessor_cluster_ids: vec![vec![1].into()], pending_recovery: None, ..new() };
+        assert_eq!(main_of([old(0), new(), armed]), "02");
+    }
+
+    #[test]
     fn a_node_that_does_not_know_a_token_yet_is_not_reported_as_down() {
         let details = ErrorDetails::with_error_info("NOT_READY", "jangbu", HashMap::<String, String>::new());
         let unknown = status_failure("a", &Status::with_error_details(Code::Unavailable, "unknown token", details));

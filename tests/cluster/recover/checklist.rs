@@ -13,14 +13,15 @@ use jangbu_client::{Client, ClientConfig, ClusterId, CreateTransferStatus, reaso
 use jangbu_ledger::TransferId;
 use jangbu_program::text;
 use jangbu_tests::{
-    Cluster, Consistency, Node, NodeClient, Relay, Settings, Sizes, open_accounts, payment, replicas_agree, until,
-    until_ok,
+    Cluster, Consistency, Node, NodeClient, Relay, Settings, Signal, Sizes, open_accounts, payment, replicas_agree,
+    until, until_ok,
 };
 use serde_json::Value;
 use tokio::task::JoinSet;
 
 use super::{data_dir, recover, refusal, words};
-use crate::command::{SUCCESS, UNHEALTHY, exits, exits_at, json_standalone, until_healthy};
+use crate::backup::until_monitored;
+use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, exits, exits_at, json_standalone, until_healthy};
 
 const GUIDE: &str = include_str!("../../../docs/operating/recovery.md");
 
@@ -99,7 +100,7 @@ async fn a_restore_after_every_node_is_lost() {
 
     let began = Instant::now();
     drill.restore_the_backup().await;
-    let new_client = drill.rebuild_and_resume().await;
+    let new_client = drill.rebuild_and_resume(Return::Restart).await;
     println!("no survivor: the checklist took {:.1?}", began.elapsed());
 
     let restored = drill.cluster.client(RESTORED_NODE);
@@ -120,10 +121,11 @@ async fn run(layout: Layout, comeback: Return) {
     if comeback == Return::HealedPartition {
         drill.heal_the_partition(&old_client).await;
     }
-    let new_client = drill.rebuild_and_resume().await;
+    let new_client = drill.rebuild_and_resume(comeback).await;
     println!("{} voters: the checklist took {:.1?}", layout.voters_count, began.elapsed());
-    if comeback == Return::Restart {
-        drill.restart_the_lost_nodes(&old_client).await;
+    match comeback {
+        Return::Restart => drill.restart_the_lost_nodes(&old_client).await,
+        Return::HealedPartition => drill.assert_the_running_nodes_stop().await,
     }
 
     let old_payments = old_client.stop().await;
@@ -192,7 +194,7 @@ impl Drill {
     /// Lets the backup get ahead of the lagging survivors, and the cluster ahead of the backup. Returns the payments
     /// that the backup certainly has.
     async fn fall_behind(&mut self, client: &Payer) -> BTreeSet<TransferId> {
-        exits(SUCCESS, &self.cluster, &["backup", "run", &self.backup]);
+        self.back_up_until_monitored().await;
         self.cluster.until_serving().await;
         for id in self.layout.lagging {
             self.relay(*id).cut().await;
@@ -202,6 +204,17 @@ impl Drill {
         exits_at(SUCCESS, &self.cluster, &[1], &["backup", "run", &self.backup]);
         client.until_progress("after the backup").await;
         backed_up
+    }
+
+    /// Runs a continuous backup until the cluster monitors it, so that step 7 has a backup to forget.
+    async fn back_up_until_monitored(&self) {
+        let log = self.cluster.node(1).data.with_file_name("backup.log");
+        let follow = ["backup", "run", &self.backup, "--follow", "-o", "json"];
+        let backup = self.cluster.start_command(&self.cluster.ids(), &follow, &log);
+        until("the backup follows the log", async || backup.output().contains("archived_to").then_some(())).await;
+        until_monitored(&self.cluster, 1).await;
+        backup.signal(Signal::Terminate);
+        backup.ended("it was stopped").await.assert_clean();
     }
 
     /// Loses the majority, and disables the survivors (step 1).
@@ -263,7 +276,7 @@ impl Drill {
         self.run_step(5, &[]);
     }
 
-    /// Reconnects the lost nodes, first to each other and then to the survivor.
+    /// Reconnects the lost nodes, first to each other and then to the survivor, which doesn't stop them yet.
     async fn heal_the_partition(&mut self, old_client: &Payer) {
         let survivor = self.survivor();
         let events_count = self.cluster.status(survivor).await.events_count;
@@ -275,16 +288,21 @@ impl Drill {
         }
 
         self.relay(survivor).open().await;
-        let healed_at = Instant::now();
-        for id in self.lost_ids() {
-            self.assert_is_superseded(id).await;
-        }
-        assert!(healed_at.elapsed() < STOP_LIMIT, "the old nodes stopped after {:?}", healed_at.elapsed());
+        exits_at(CONFLICT, &self.cluster, &[survivor], &["resume", "writes"]);
         assert_eq!(self.cluster.status(survivor).await.events_count, events_count);
     }
 
+    /// Waits until the lost nodes that have kept running have stopped. Writes must have just been resumed.
+    async fn assert_the_running_nodes_stop(&mut self) {
+        let resumed_at = Instant::now();
+        for id in self.lost_ids() {
+            self.assert_is_superseded(id).await;
+        }
+        assert!(resumed_at.elapsed() < STOP_LIMIT, "the old nodes stopped after {:?}", resumed_at.elapsed());
+    }
+
     /// Runs steps 6 to 10, and returns a client of the new cluster that has begun to pay.
-    async fn rebuild_and_resume(&mut self) -> Payer {
+    async fn rebuild_and_resume(&mut self, comeback: Return) -> Payer {
         let survivor = self.survivor();
         if let Some(relay) = self.relays.get_mut(&survivor) {
             relay.open().await;
@@ -301,10 +319,13 @@ impl Drill {
         let refused = self.cluster.client(survivor).create_transfers(&[payment(1)], STOP_LIMIT).await.unwrap_err();
         assert_eq!(reason::details(&refused).reason, reason::SUSPENDED);
         let health = exits(UNHEALTHY, &self.cluster, &["cluster", "health"]);
-        assert!(String::from_utf8_lossy(&health.stdout).contains("jangbu resume writes"), "{health:?}");
+        assert!(String::from_utf8_lossy(&health.stdout).contains("writes are suspended"), "{health:?}");
 
         let client = Payer::start(&self.cluster, &self.cluster.ids()).await;
-        self.run_step(10, &[]);
+        match comeback {
+            Return::Restart => self.run_step(10, &[]),
+            Return::HealedPartition => self.run_step(10, &[("resume writes", "resume writes --accept-data-loss")]),
+        }
         client.until_progress("by the new cluster").await;
         client
     }
