@@ -317,6 +317,7 @@ def recover_node_3(site):
         add_members,
         restart_backup,
         _back_up_without_units,
+        forget_old_backup,
         resume,
     ) = guide("operating/recovery.md", "The checklist")
     survivor = site.nodes[3]
@@ -346,5 +347,8 @@ def recover_node_3(site):
     files = "/etc/jangbu-{publish/books,tlog/write,fraud}/environment /etc/prometheus/prometheus.yml"
     site.services.run(f"sed -i '{edits}' {files}")
     site.services.run("systemctl restart jangbu-publish@books jangbu-tlog@write jangbu-fraud prometheus")
+    site.workstation.run(forget_old_backup)
+    # `resume writes` lists the old backup.
+    site.workstation.run(f"export AWS_ENDPOINT={S3_ENDPOINT} AWS_SHARED_CREDENTIALS_FILE=/root/s3-credentials")
     site.workstation.retry(resume)
     return [machine.host for machine in site.nodes.values()]

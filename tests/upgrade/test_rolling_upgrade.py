@@ -56,6 +56,9 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
 
     roll_out(cluster, NEW, loads)
     hold(cluster, "held-by-new")
+    # The nodes remember these positions through the rollback. A node that they stop fails the next upgrade.
+    positions = [cluster.data_dir(node) / "log-positions" for node in NODES]
+    wait_for("the stored log positions", lambda: all(file.exists() for file in positions))
     roll_out(cluster, OLD, loads)
     capture(cluster, "held-by-new")
     roll_out(cluster, NEW, loads)
@@ -74,6 +77,37 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     payee = cluster.call_api("GET", f"/v1/accounts/{PAYEE}")["account"]
     assert int(payee["credits_posted"]) == 2 * FARE
     assert int(payee["credits_pending"]) == 0
+
+
+def test_a_successor_that_the_old_build_made_is_already_armed(cluster):
+    if "--old-nodes-destroyed" in run(OLD.directory / "jangbu", "resume", "writes", "--help").stdout:
+        pytest.skip("the old build's recoveries are pending too")
+    recover_node_1(cluster, OLD)
+    cluster.start_node(1, NEW)
+    assert_node_2_is_superseded(cluster)
+
+
+def test_the_old_build_runs_a_pending_successor_which_is_armed_after_the_upgrade(cluster):
+    recover_node_1(cluster, NEW)
+    cluster.start_node(1, OLD)
+    cluster.repeat_until_success("resume", "writes", "--endpoints", cluster.endpoints[0])
+    cluster.stop_node(1)
+    cluster.start_node(1, NEW)
+    assert_node_2_is_superseded(cluster)
+
+
+def recover_node_1(cluster, build):
+    """Stops all nodes, and recovers node 1 with this build's command."""
+    for node in NODES:
+        cluster.stop_node(node)
+    recover = ["recover", cluster.data_dir(1), "--no-backup"]
+    preview = json.loads(run(*cluster.command(*recover, build=build), code=7).stdout)
+    cluster.jangbu(*recover, "--accept-data-loss-after", preview["last_index"], build=build)
+
+
+def assert_node_2_is_superseded(cluster):
+    cluster.start_node(2, OLD)
+    assert "was superseded by cluster" in cluster.nodes.pop(2).finish(1)
 
 
 def roll_out(cluster, build, loads):
@@ -203,6 +237,9 @@ class Cluster(World):
 
     def config_path(self, node):
         return self.directory / f"jangbu-dev/node-{node}/config.toml"
+
+    def data_dir(self, node):
+        return self.directory / f"jangbu-dev/node-{node}/data"
 
     def spawn(self, binary, *arguments):
         """Starts a process, and asks the kernel which binary the process runs."""

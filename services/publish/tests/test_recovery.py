@@ -329,8 +329,6 @@ class NewClusterId(Shop):
         books.copy()
 
         os.environ["TIME"] = books.recover()["diverges_after"]["time"]
-        old_node = books.spawn("jangbud", "--config", "jangbu-dev/node-2/config.toml")
-        self.assertIn("was superseded by cluster", old_node.finish(1))
         Path("list-records.sh").write_text(re.search(r"^```bash\n(.*?)^```", REBOOKING, re.M | re.S)[1])
 
         self.follow("From the SQL copy", DATABASE=books.address)
@@ -343,6 +341,9 @@ class NewClusterId(Shop):
         self.assertEqual(self.missing_records(), expected)
 
         self.follow("Rebook the payments")
+        # The exception for the rebooking token has made the recovery final.
+        old_node = books.spawn("jangbud", "--config", "jangbu-dev/node-2/config.toml")
+        self.assertIn("was superseded by cluster", old_node.finish(1))
         book_lost_requests(self.enterContext(self.common.connect("rebooking")))
         self.assertEqual(self.missing_records(code=1), [])  # grep exits with 1 if it selects no line
 
