@@ -124,7 +124,7 @@ impl Group {
     ) -> Result<Self, NodeError> {
         let Store { log, state: state_machine, reader: state, log_stats, incoming, repair, fatal, .. } = store;
         let Process { config, environment, identity, peers, metrics, background, .. } = &**process;
-        peers.common.log_positions.start_at(log_stats.durable_position());
+        peers.common.log_positions.start_at(log_stats.anchored_position());
         let network = Network { peers: peers.clone() };
         let raft_config = Arc::new(raft_config(&peers.common.timings)?);
         let apply_time = state_machine.apply_time();

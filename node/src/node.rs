@@ -540,7 +540,7 @@ async fn check_may_start(
 ) -> Result<(), NodeError> {
     let membership = store.newest_membership().await?;
     let (process, notices) = process_without_ports(config, environment, tls, &store.directory);
-    process.peers.common.log_positions.start_at(store.log_stats.durable_position());
+    process.peers.common.log_positions.start_at(store.log_stats.anchored_position());
     let asked = tokio::select! {
         biased;
         asked = ask_members(&process, notices, &membership) => asked,

@@ -374,6 +374,7 @@ mod tests {
             cluster_id: Bytes::from_static(&[7; 16]),
             removed_by: Some(cluster::v1::LogId { term: 3, node_id: 2, index: 40 }),
             predecessor_cluster_ids: vec![Bytes::from_static(&[6; 16])],
+            log_position: 0,
         };
         let status = peer_refused(NOT_A_MEMBER, "node 3 was removed", &notice);
         assert_eq!(status.code(), Code::PermissionDenied);

@@ -1123,7 +1123,12 @@ async fn a_node_without_a_quorum_ends_the_log_stream_instead_of_looking_idle() {
     let mut bank = Bank::open(3).await;
     let status = bank.status().await;
     let after = Some(EntryId { term: status.term, node_id: status.leader_id, index: status.applied_index });
-    let log = bank.cluster.client(1).operator().read_log(ReadLogRequest { after, follow: true }).await;
+    let log = bank
+        .cluster
+        .client(1)
+        .operator()
+        .read_log(ReadLogRequest { after, follow: true, ..ReadLogRequest::default() })
+        .await;
     let mut log = log.expect("it serves").into_inner();
     [2, 3].into_iter().for_each(|id| bank.cluster.node_mut(id).kill());
     let ended = async {

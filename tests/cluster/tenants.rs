@@ -344,7 +344,7 @@ async fn the_log_stream_of_a_backup_ends_with_its_token() {
     let backup = bank.client("backup", "backup", &[]).await;
     let status = bank.root.status().await.unwrap();
     let after = EntryId { term: status.term, node_id: status.leader_id, index: status.applied_index };
-    let request = ReadLogRequest { after: Some(after), follow: true };
+    let request = ReadLogRequest { after: Some(after), follow: true, ..ReadLogRequest::default() };
     let mut log = backup.operator().read_log(request).await.expect("it may").into_inner();
     bank.revoke("backup").await;
     let ended = async {

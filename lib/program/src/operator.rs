@@ -268,9 +268,9 @@ impl Operator {
     }
 
     /// Opens a stream of the log entries after `after`. The call has no deadline, and with `follow` it never ends.
-    pub async fn read_log(&self, after: EntryId, follow: bool) -> Result<Streaming<ReadLogReply>, Failure> {
+    pub async fn read_log(&self, request: ReadLogRequest) -> Result<Streaming<ReadLogReply>, Failure> {
         let mut client = self.client().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        let request = Request::new(ReadLogRequest { after: Some(after), follow });
+        let request = Request::new(request);
         self.answer(client.read_log(self.name_cluster(request)).await)
     }
 

@@ -45,6 +45,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{LogId, SnapshotData, StateMark, StoreError, log_id};
 use openraft::async_runtime::WatchReceiver as _;
+use sha2::{Digest as _, Sha256};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{Instant, sleep, timeout},
@@ -143,7 +144,7 @@ impl BackupApi {
             asked.after.ok_or_else(|| Malformed::new("after", "is missing: specify the last entry in the backup"))?;
         let this = self.clone();
         Ok(self.answer(credential_check(caller), permit, move |replies| async move {
-            this.send_log(after, asked.follow, replies).await
+            this.send_log(after, &asked.after_sha256, asked.follow, replies).await
         }))
     }
 
@@ -208,7 +209,13 @@ impl BackupApi {
     }
 
     /// Sends the applied entries after `after`. With `follow`, it keeps sending entries as they are applied.
-    async fn send_log(&self, after: EntryId, follow: bool, replies: Replies<ReadLogReply>) -> Result<(), CallError> {
+    async fn send_log(
+        &self,
+        after: EntryId,
+        after_sha256: &[u8],
+        follow: bool,
+        replies: Replies<ReadLogReply>,
+    ) -> Result<(), CallError> {
         let mut after = log_id(after.term, after.node_id, after.index);
         let reader = self.group.snapshots.log_readers.begin(after.index);
         self.check_cluster_reaches(after.index).await?;
@@ -217,6 +224,7 @@ impl BackupApi {
             let message = format!("entry {} hasn't been applied on this node yet; use another node", after.index);
             return Err(CallError::unavailable(reason::STALE, message));
         }
+        self.check_contents(after, after_sha256).await?;
         loop {
             let mark = self.group.state.mark();
             self.check_log_reaches(&mark)?;
@@ -279,6 +287,21 @@ impl BackupApi {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Fails if this log has the id of the client's last entry, but other contents. Passes if either side doesn't have
+    /// the contents.
+    async fn check_contents(&self, after: LogId, sha256: &[u8]) -> Result<(), CallError> {
+        if sha256.is_empty() || self.group.log.log_id_at(after.index) != Some(after) {
+            return Ok(());
+        }
+        let read = self.group.log.encoded_entries(after.index, after.index + 1).await;
+        let entries = read.map_err(|error| CallError::internal(error.to_string()))?;
+        if entries.iter().all(|entry| Sha256::digest(entry)[..] == *sha256) {
+            return Ok(());
+        }
+        let message = format!("entry {} has different contents on this node and in the backup", after.index);
+        Err(CallError::precondition(reason::HISTORY_DIFFERS, message))
     }
 
     /// Sends all entries after `after` up to the mark, and the mark with the last of them.

@@ -232,7 +232,7 @@ impl Peer for PeerApi {
             pendings_max: disk.pendings_max,
             events_max: disk.events_max,
             durable_index: self.group.snapshots.durable_index(),
-            log_position: starting_at.unwrap_or_else(|| self.group.log_stats.durable_position()),
+            log_position: starting_at.unwrap_or_else(|| self.group.log_stats.anchored_position()),
         }))
     }
 

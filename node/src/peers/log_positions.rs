@@ -1,7 +1,7 @@
 //! Detects a node that starts on an old copy of its disk, before it votes.
 //!
 //! Such a node has forgotten entries that it acknowledged, so its vote could elect a leader without them. The other
-//! members have the evidence, because they poll the node for the *position* up to which its log is durable. A position
+//! members have the evidence, because they poll the node for the *position* in its log's anchor. A position
 //! counts all bytes ever written to a log. Unlike a log index, it doesn't decrease when entries are truncated or
 //! replaced by a snapshot.
 //!

@@ -309,7 +309,7 @@ async fn a_backup_that_reads_a_snapshot_postpones_no_purge_on_a_filling_disk() {
 async fn stalled_backup(cluster: &Cluster) -> (Streaming<ReadLogReply>, u64) {
     let status = cluster.status(1).await.expect("it answers");
     let after = Some(EntryId { term: status.term, node_id: 1, index: status.applied_index });
-    let request = ReadLogRequest { after, follow: true };
+    let request = ReadLogRequest { after, follow: true, ..ReadLogRequest::default() };
     let mut operator = cluster.operator(1).await.max_decoding_message_size(16 << 20);
     let log = operator.read_log(request).await.unwrap().into_inner();
     for _ in 0..30 {

@@ -664,8 +664,8 @@ fn common_cluster_id(answers: &Answers) -> Result<Option<String>, Failure> {
 }
 
 /// Returns the id of the cluster that most of the nodes belong to, among the clusters that no other takes precedence
-/// over. A recovered cluster takes precedence over its old one, unless the recovery is pending and the old cluster has a
-/// quorum.
+/// over. A recovered cluster takes precedence over its old one, unless the recovery is pending and the old cluster has
+/// a quorum.
 fn main_cluster_id(answers: &Answers) -> Option<String> {
     let statuses = || answers.values().flatten();
     let is_superseded = |id| statuses().any(|status| status.predecessor_cluster_ids.contains(id));

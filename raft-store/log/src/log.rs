@@ -146,6 +146,8 @@ pub(crate) struct LogMemory {
     durable_end: Anchor,
     /// Whether `durable_end` has advanced since the last update of the anchor was queued.
     is_anchor_stale: bool,
+    /// The position that the last periodic update has written to the anchor.
+    anchored_position: u64,
     pub(crate) skipped: Skipped,
     /// Whether the log rejects entries and votes, because its final anchor wouldn't cover them.
     is_closed: bool,
@@ -483,9 +485,9 @@ impl LogStats {
         self.0.memory().queue.end()
     }
 
-    /// Returns the position up to which the log is synced. It never decreases, even across a crash.
-    pub fn durable_position(&self) -> u64 {
-        self.0.memory().durable_end.position
+    /// Returns a position that the anchor has recorded. The log can never be opened with an earlier end.
+    pub fn anchored_position(&self) -> u64 {
+        self.0.memory().anchored_position
     }
 
     /// Returns the number of bytes that were not purged, and that a restart has to read.

@@ -478,7 +478,8 @@ impl Source {
     async fn open_log(&mut self, after: LogId, mode: ReadMode) -> Result<Streaming<ReadLogReply>, Status> {
         let after = EntryId { term: after.leader_id.term, node_id: after.leader_id.node_id, index: after.index };
         let follow = mode == ReadMode::Follow;
-        let response = self.stub.read_log(ReadLogRequest { after: Some(after), follow }).await?;
+        let response =
+            self.stub.read_log(ReadLogRequest { after: Some(after), follow, ..ReadLogRequest::default() }).await?;
         Ok(response.into_inner())
     }
 }

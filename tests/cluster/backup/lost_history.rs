@@ -49,6 +49,30 @@ async fn a_backup_reports_lost_history_and_health_fails_until_it_is_forgotten() 
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_history_is_reported_even_if_the_new_entries_have_the_same_ids() {
+    let mut bank = Bank::open(1).await;
+    let location = bank.location();
+    let run = ["backup", "run", &location];
+    let disk_snapshot = bank.location.with_file_name("disk-snapshot");
+    open_accounts(&bank.cluster, 1).await;
+    bank.cluster.kill_all();
+    copy_directory(&bank.cluster.node(1).data, &disk_snapshot);
+
+    // Both histories begin with a start from the same directory, so they have the same term and leader.
+    for (payments_count, exit_code) in [(1, SUCCESS), (LOST_PAYMENTS_COUNT, CONFLICT)] {
+        bank.cluster.kill_all();
+        copy_directory(&disk_snapshot, &bank.cluster.node(1).data);
+        bank.cluster.start_all();
+        bank.cluster.until_serving().await;
+        for _ in 0..payments_count {
+            pay_at(&bank.cluster, 1).await;
+        }
+        let said = String::from_utf8(exits(exit_code, &bank.cluster, &run).stderr).unwrap();
+        assert_eq!(said.contains("has different contents"), exit_code == CONFLICT, "{said}");
+    }
+}
+
 async fn until_health_reports_the_loss(bank: &Bank, is_expected: bool) {
     let verb = if is_expected { "reports" } else { "no longer reports" };
     until(format!("the health check {verb} the loss"), async || {

@@ -16,9 +16,10 @@ use super::{Divergence, backup::catalog};
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Options for first allowing writes after a recovery")]
 pub struct OldClusterOptions {
-    /// The old cluster's backup, if this machine doesn't reach it at the location that `jangbu recover` has read.
+    /// The old cluster's backup, if this machine doesn't reach it at the location that `jangbu recover` has read. If a
+    /// pending recovery was recovered again, specify each old cluster's backup, the oldest first.
     #[arg(long, value_name = "LOCATION")]
-    old_backup: Option<String>,
+    old_backup: Vec<String>,
     /// Continue even if an old node is running, if the old backup has grown, or if either can't be checked.
     #[arg(long)]
     accept_data_loss: bool,
@@ -48,33 +49,32 @@ impl OldClusterOptions {
         if self.accept_data_loss {
             return Ok(options);
         }
-        for cluster in recovery.old_clusters.iter().filter(|cluster| !cluster.backup_location.is_empty()) {
-            self.check_backup(cluster).await?;
+        let with_backups = recovery.old_clusters.iter().filter(|cluster| !cluster.backup_location.is_empty());
+        for (place, cluster) in with_backups.enumerate() {
+            check_backup(self.old_backup.get(place).unwrap_or(&cluster.backup_location), cluster).await?;
         }
         Ok(RecoveryConfirmation { is_backup_unchanged: true, ..options })
     }
+}
 
-    /// Fails if the old cluster's backup has grown since the recovery, or can't be listed.
-    async fn check_backup(&self, cluster: &OldCluster) -> Result<(), Failure> {
-        let location = self.old_backup.as_ref().unwrap_or(&cluster.backup_location);
-        let last_index = last_archived(location, cluster).await.map_err(|failure| {
-            Failure::new(Kind::Conflict, format!("failed to check whether the old backup has grown: {failure}")).advise(
-                "give this command access to the backup, with --old-backup if it has another location here; or skip \
-                 the checks with --accept-data-loss",
-            )
-        })?;
-        if last_index <= cluster.backup_index {
-            return Ok(());
-        }
-        let message = format!(
-            "the old backup at {location} has grown from entry {} to entry {last_index}, so the old cluster has run \
-             since the recovery",
-            cluster.backup_index
-        );
-        Err(Failure::new(Kind::Conflict, message).advise(
-            "abandon this recovery (docs/operating/recovery.md), or give up those entries with --accept-data-loss",
-        ))
+/// Fails if an old cluster's backup has grown since the recovery, or can't be listed.
+async fn check_backup(location: &str, cluster: &OldCluster) -> Result<(), Failure> {
+    let last_index = last_archived(location, cluster).await.map_err(|failure| {
+        Failure::new(Kind::Conflict, format!("failed to check whether the old backup has grown: {failure}")).advise(
+            "give this command access to the backup, with --old-backup if it has another location here; or skip the \
+             checks with --accept-data-loss",
+        )
+    })?;
+    if last_index <= cluster.backup_index {
+        return Ok(());
     }
+    let message = format!(
+        "the old backup at {location} has grown from entry {} to entry {last_index}, so the old cluster has run since \
+         the recovery",
+        cluster.backup_index
+    );
+    Err(Failure::new(Kind::Conflict, message)
+        .advise("abandon this recovery (docs/operating/recovery.md), or give up those entries with --accept-data-loss"))
 }
 
 /// Returns the last entry in a cluster's backup. It reads only the objects' names, so it needs no key.

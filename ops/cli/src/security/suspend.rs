@@ -4,7 +4,11 @@
 
 use clap::Subcommand;
 use jangbu_cluster::{connection::GlobalOptions, nodes};
-use jangbu_program::{failure::Failure, operator::Operator, output};
+use jangbu_program::{
+    failure::{Failure, Kind},
+    operator::Operator,
+    output,
+};
 use jangbu_proto::{
     cluster::v1::{ChangeSuspension, RecoveryConfirmation, ResumeWrites, SuspendWrites, change_suspension::Change},
     token,
@@ -107,9 +111,12 @@ impl Resume {
 
 /// Prepares a change that allows writes, which may be the first after a recovery.
 async fn confirm(operator: &Operator, old_cluster: &OldClusterOptions) -> Result<RecoveryConfirmation, Failure> {
-    // If the status is denied, so is the change, and that error names the roles that the change needs.
-    let status = operator.status().await.unwrap_or_default();
-    old_cluster.confirm(status.pending_recovery.as_ref()).await
+    let recovery = match operator.status().await {
+        // The change is denied too, and its error names the roles that it needs.
+        Err(failure) if failure.kind == Kind::Denied => None,
+        status => status?.pending_recovery,
+    };
+    old_cluster.confirm(recovery.as_ref()).await
 }
 
 async fn apply(

@@ -186,8 +186,9 @@ impl Log {
         if file.stored == anchor || self.fatal.cause().is_some() {
             return;
         }
-        if let Err(error) = file.write(anchor) {
-            self.fatal.raise(error);
+        match file.write(anchor) {
+            Ok(()) => self.memory().anchored_position = anchor.position,
+            Err(error) => drop(self.fatal.raise(error)),
         }
     }
 

@@ -156,6 +156,7 @@ pub(super) fn open(
         queue,
         durable_end,
         is_anchor_stale: false,
+        anchored_position: durable_end.position,
         skipped,
         is_closed: false,
         lost_files: LostFiles::default(),

@@ -23,6 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use clap::Args;
 use indicatif::ProgressBar;
 use jangbu_cluster::connection::GlobalOptions;
@@ -39,11 +40,12 @@ use jangbu_program::{
     progress, text,
 };
 use jangbu_proto::{
-    cluster::v1::{ReadLogReply, ReadSnapshotReply},
+    cluster::v1::{ReadLogReply, ReadLogRequest, ReadSnapshotReply},
     phrases, reason,
 };
 use jangbu_raft_store::manifest::FileInfo;
 use serde::Serialize;
+use sha2::{Digest as _, Sha256};
 use tokio::time::{sleep, sleep_until};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -172,6 +174,7 @@ impl Arguments {
             rate_limit: RateLimit::new(self.rate),
             is_log_paced: !self.follow,
             last_archived: LogId { term: 0, node_id: 0, index: 0 },
+            last_entry: None,
             output: global.output,
             spinner: progress::spinner(format!("reading the contents of {}", repository.location())),
             follow: false,
@@ -544,6 +547,8 @@ struct LogArchiver<'a> {
     is_log_paced: bool,
     /// The last entry that is archived.
     last_archived: LogId,
+    /// The last entry that was read from the archive or from a node, with its contents.
+    last_entry: Option<(LogId, Bytes)>,
     output: Output,
     spinner: ProgressBar,
     follow: bool,
@@ -569,7 +574,10 @@ impl LogArchiver<'_> {
         self.last_archived = newest.last;
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
             match super::verify::segment(self.repository, *span).await {
-                Ok(segment) => self.last_archived = segment.last,
+                Ok(mut segment) => {
+                    self.last_archived = segment.last;
+                    self.last_entry = segment.entries.pop().map(|(_, entry)| (segment.last, entry));
+                }
                 // The log is archived again from the full backup on, or a new full backup follows the damage.
                 Err(failure) if failure.kind == Kind::Unhealthy => {
                     self.spinner.suspend(|| output::note(failure.message))
@@ -604,7 +612,12 @@ impl LogArchiver<'_> {
         shutdown: &mut Shutdown,
     ) -> Result<Option<tonic::Streaming<ReadLogReply>>, Failure> {
         let opened = async {
-            let replies = source.operator.read_log(self.last_archived.into(), self.follow).await?;
+            let after_sha256 = match &self.last_entry {
+                Some((id, entry)) if *id == self.last_archived => Sha256::digest(entry).to_vec().into(),
+                _ => Bytes::new(),
+            };
+            let request = ReadLogRequest { after: Some(self.last_archived.into()), follow: self.follow, after_sha256 };
+            let replies = source.operator.read_log(request).await?;
             // The cluster is checked after the stream is open, because from then on the stream stays with one node.
             self.check_cluster(source).await.map(|()| replies)
         };
@@ -662,7 +675,8 @@ impl LogArchiver<'_> {
         let mut bytes = 0;
         for entry in reply.entries {
             bytes += entry.len();
-            segment.push(entry).map_err(invalid)?;
+            segment.push(entry.clone()).map_err(invalid)?;
+            self.last_entry = Some((segment.last(), entry));
         }
         if let Some(mark) = reply.mark {
             segment.record(StateMark::from(mark)).map_err(invalid)?;
