@@ -4,8 +4,8 @@
 //! leader's details. Other tasks watch that value, so unrelated changes in the metrics don't wake them.
 //!
 //! Invariants
-//! * Another node counts as the leader only once a leader has called this node since it started. A clone of a node at
-//!   another address is never called, so it forwards nothing to the cluster that it was cloned from.
+//! * Another node counts as the leader only once a leader has called this node, or this node has led, since it started.
+//!   A clone of a node at another address is never called, so it forwards nothing to the original's cluster.
 //!
 //! Not here: whether that leader still leads, which only a quorum can confirm (`read_index.rs`, `write/proposer.rs`).
 
@@ -71,13 +71,15 @@ pub fn watch(
     term.store(first.term, Ordering::Relaxed);
     let (sender, receiver) = watch::channel(first);
     tasks.spawn(async move {
+        let mut has_led = false;
         loop {
             tokio::select! {
                 biased;
                 changed = metrics.changed() => if changed.is_err() { return },
                 Ok(()) = was_called.changed() => {}
             }
-            let now = read(&metrics, *was_called.borrow());
+            let now = read(&metrics, has_led || *was_called.borrow());
+            has_led |= now.is_here();
             term.store(now.term, Ordering::Relaxed);
             sender.send_if_modified(|before| {
                 let changed = *before != now;
@@ -101,10 +103,10 @@ pub async fn known(leadership: &mut watch::Receiver<Leadership>, deadline: Insta
     timeout_at(deadline, known).await.ok()?.ok().map(|leadership| leadership.route())
 }
 
-fn read(metrics: &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>, was_called: bool) -> Leadership {
+fn read(metrics: &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>, may_follow: bool) -> Leadership {
     // The borrow blocks the Raft core: copy what is needed and release it.
     let metrics = metrics.borrow_watched();
-    let leader = metrics.current_leader.filter(|id| was_called || *id == metrics.id).and_then(|id| {
+    let leader = metrics.current_leader.filter(|id| may_follow || *id == metrics.id).and_then(|id| {
         let node = metrics.membership_config.membership().get_node(&id)?;
         Some((id, node.clone()))
     });

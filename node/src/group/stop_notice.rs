@@ -5,9 +5,9 @@
 //! next calls a peer, for example to request a vote, the peer refuses and returns the committed membership that
 //! excludes the node. The node then exits. It also exits if it applies its own removal.
 //!
-//! A recovery gives the survivor a new cluster id, so it refuses calls from the old cluster. Once an operator has allowed
-//! writes (`pending_recovery.rs`), the refusal names the cluster that was superseded. A running node of the old cluster
-//! gets that refusal no later than its next poll of the members (`digests.rs`).
+//! A recovery gives the survivor a new cluster id, so it refuses calls from the old cluster. Once an operator has
+//! allowed writes (`pending_recovery.rs`), the refusal names the cluster that was superseded. A running node of the old
+//! cluster gets that refusal no later than its next poll of the members (`digests.rs`).
 //!
 //! A node that is starting polls the members before it takes part in Raft ([`ask_before_start`]). Otherwise two nodes
 //! could form a quorum and acknowledge a payment before they learn that they must stop.

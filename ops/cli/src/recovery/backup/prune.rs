@@ -116,8 +116,8 @@ impl Arguments {
     }
 }
 
-/// Fails unless the repository belongs to the cluster at the endpoints, if there are any. After a restore or a recovery,
-/// a scheduled job would otherwise delete the old cluster's history.
+/// Fails unless the repository belongs to the cluster at the endpoints, if there are any. After a restore or a
+/// recovery, a scheduled job would otherwise delete the old cluster's history.
 async fn check_cluster(global: &GlobalOptions, repository: &Repository) -> Result<(), Failure> {
     if !global.has_cluster()? {
         return Ok(());
