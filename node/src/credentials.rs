@@ -10,9 +10,10 @@
 //! Not here: signatures of certificates (`transport`), the formats (`proto::identity`, `proto::token`), how tokens are
 //! created and revoked (`group/administration.rs`), the keys and rules of providers (`oidc.rs`).
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
+use jangbu_jwt::Unverified;
 use jangbu_proto::{
     cluster::v1::{self, Token},
     identity::{Grant, Identity, Ledgers, Role, Roles},
@@ -142,7 +143,7 @@ impl Credentials {
                 Ok((Arc::new(grant), Credential::Token(token)))
             }
             (Bearer::Jwt(token), Some(oidc)) => {
-                let jwt = oidc.authenticate(client, token.reveal(), self.now_s())?;
+                let jwt = oidc.authenticate(client, token.reveal(), self.verification_time_s(token.reveal()))?;
                 Ok((jwt.grant.clone(), Credential::Jwt(jwt)))
             }
             (Bearer::Jwt(_), None) => {
@@ -155,6 +156,18 @@ impl Credentials {
     /// Returns the later of clock and log time, so that a clock that is behind doesn't lengthen a token's life.
     fn now_ns(&self) -> u64 {
         self.clock.wall_ns().max(self.tokens.log_time_ns())
+    }
+
+    /// Returns the time at which a JWT must be valid. A jump of the clock that this node ignores may be right, so the
+    /// machine's clock applies to a JWT that was issued after the trusted time.
+    fn verification_time_s(&self, jwt: &str) -> u64 {
+        let machine_s = Duration::from_nanos(self.clock.machine_ns()).as_secs();
+        let trusted_s = self.now_s();
+        if machine_s <= trusted_s {
+            return trusted_s;
+        }
+        let issued_at_s = Unverified::parse(jwt).ok().and_then(|claimed| claimed.issued_at_s());
+        if issued_at_s.is_some_and(|at_s| at_s > trusted_s) { machine_s } else { trusted_s }
     }
 
     fn now_s(&self) -> u64 {

@@ -78,6 +78,11 @@ pub trait Clock: Send + Sync + 'static {
     /// Returns the nanoseconds since the Unix epoch. This clock may jump both ways: never measure a duration with it.
     fn wall_ns(&self) -> u64;
 
+    /// Returns the machine's wall clock. It is ahead of [`Self::wall_ns`] while a jump is being ignored.
+    fn machine_ns(&self) -> u64 {
+        self.wall_ns()
+    }
+
     /// Returns the nanoseconds of a monotonic clock, which can't be set. Unlike `tokio::time`, this clock counts the
     /// time for which the machine was suspended, as the wall clock does.
     fn uptime_ns(&self) -> u64;

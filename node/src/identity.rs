@@ -19,8 +19,8 @@ use jangbu_raft_store::{
     DataDirectory, StoreError,
     blocking::{Blocking, Lane, run_blocking},
     identity::SideFile,
-    recover::last_recovery,
 };
+use prost::Message as _;
 use tokio::sync::Mutex;
 
 pub struct Identity {
@@ -51,7 +51,7 @@ impl Identity {
 
     /// Returns the recovery of which this node is the survivor, until the old clusters are superseded.
     pub fn pending_recovery(&self) -> Option<PendingRecovery> {
-        let recovery = last_recovery(&self.directory)?;
+        let recovery = PendingRecovery::decode(self.side_file(SideFile::PendingRecovery)?).ok()?;
         let is_of_this_cluster = recovery.cluster_id[..] == self.cluster_id()?;
         (is_of_this_cluster && !self.supersedes(&recovery)).then_some(recovery)
     }

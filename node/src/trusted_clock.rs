@@ -31,6 +31,10 @@ impl Clock for TrustedClock {
         self.trusted_time().now(wall)
     }
 
+    fn machine_ns(&self) -> u64 {
+        self.machine.wall_ns()
+    }
+
     fn uptime_ns(&self) -> u64 {
         self.machine.uptime_ns()
     }

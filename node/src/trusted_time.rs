@@ -7,7 +7,7 @@
 //! Invariants
 //! * A node follows its wall clock until it has a time from a majority or from a peer. Nodes that start together
 //!   therefore settle on their wall clocks.
-//! * A wall clock that returns to a time that was trusted before is followed again, whichever way it had jumped.
+//! * A wall clock that returns to the latest or the highest trusted time is followed again.
 //! * This module never reads a clock. The caller passes in all times as arguments.
 //!
 //! Not here: reading the clocks (`trusted_clock.rs`), and finding the majority's time (`clock_skew.rs`).
@@ -23,8 +23,8 @@ const JUMP_NS_MAX: u64 = 60_000_000_000;
 pub struct Reference {
     /// The last time on which a majority agreed. It replaces a wall clock that has jumped.
     pub latest: Moment,
-    /// The highest time on which a majority has agreed. Jumps are measured from it, so that the correction of clocks
-    /// that had stepped back isn't a jump.
+    /// The highest time on which a majority has agreed. A return to it isn't a jump, so that clocks which had stepped
+    /// back can be corrected.
     pub highest: Moment,
 }
 
@@ -39,8 +39,10 @@ impl TrustedTime {
     /// Returns the trusted time, given a reading of the wall clock.
     pub fn now(&self, wall: Moment) -> u64 {
         let Some(Reference { latest, highest }) = self.reference else { return wall.time_ns };
-        let jump_ns = wall.time_ns.saturating_sub(highest.time_at(wall.uptime_ns));
-        if jump_ns > JUMP_NS_MAX { latest.time_at(wall.uptime_ns) } else { wall.time_ns }
+        let latest_ns = latest.time_at(wall.uptime_ns);
+        let has_jumped = wall.time_ns.saturating_sub(latest_ns) > JUMP_NS_MAX;
+        let has_returned = wall.time_ns.abs_diff(highest.time_at(wall.uptime_ns)) <= JUMP_NS_MAX;
+        if has_jumped && !has_returned { latest_ns } else { wall.time_ns }
     }
 
     pub fn reference(&self) -> Option<Reference> {
@@ -129,6 +131,7 @@ mod tests {
     fn a_clock_may_return_from_a_step_back() {
         check(&[Confirm(0), Confirm(-3_600)], 0, 0);
         check(&[Confirm(0), Confirm(-3_600)], 61, -3_600);
+        check(&[Confirm(3_600), Confirm(0)], 1_800, 0);
         check(&[Confirm(3_600), Confirm(0), ForgetHighest], 3_600, 0);
     }
 

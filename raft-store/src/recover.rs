@@ -36,9 +36,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use jangbu_proto::cluster::v1::{MonitoredBackup, OldCluster, OldNode, PendingRecovery};
+use jangbu_control::suspension_in;
+use jangbu_proto::cluster::v1::{OldCluster, OldNode, PendingRecovery};
 use jangbu_raft_log::{
-    DataDirectory, DirectoryStatus,
+    DirectoryStatus,
     blocking::Lanes,
     identity::SideFile,
     log::{LogSetup, LostEnd},
@@ -49,7 +50,7 @@ use jangbu_raft_log::{
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use prost::Message as _;
 
-pub use self::history::{History, Position};
+pub use self::history::{History, Inheritance, Position};
 use crate::{
     Fatal, Keys, LogConfig, StoreError,
     flushed_state::FlushedState,
@@ -133,9 +134,9 @@ impl Survivor {
         }
 
         let identity = inspector.identity();
-        // A recovery must not fail for the sake of monitoring.
-        let monitored_backups = monitored_backups(&inspector, state.number).unwrap_or_default();
-        let history = History::new(&state.header, &monitored_backups, entries, log.inspection.committed)?;
+        // Damage in these records must not block a recovery.
+        let inheritance = read_inheritance(&inspector, state.number).unwrap_or_default();
+        let history = History::new(&state.header, inheritance, entries, log.inspection.committed)?;
         let (Some(history), Some(cluster_id)) = (history, identity.cluster_id) else {
             return Err(refuse("its log is empty: there is nothing to recover".into()).into());
         };
@@ -201,11 +202,14 @@ impl Survivor {
         if !cluster.supersedes_old_cluster {
             return None;
         }
-        // If an earlier recovery of this directory is still pending, its old cluster hasn't been stopped either.
-        let directory = &self.inspector.directory;
-        let mut old_clusters = last_recovery(directory).unwrap_or_default().old_clusters;
-        let is_superseded = |old: &OldCluster| directory.predecessors().iter().any(|id| id[..] == old.cluster_id[..]);
-        old_clusters.retain(|old| !is_superseded(old) && old.cluster_id[..] != self.cluster_id);
+        // If the recovery that created the old cluster is still pending, its own old cluster hasn't been stopped.
+        let earlier = self.history.last().inheritance.pending_recovery.clone().unwrap_or_default();
+        let predecessors = self.inspector.directory.predecessors();
+        let mut old_clusters = earlier.old_clusters;
+        old_clusters.retain(|old| predecessors.iter().all(|id| id[..] != old.cluster_id[..]));
+        for old in &mut old_clusters {
+            old.is_unstoppable |= earlier.survivor_id != self.node_id;
+        }
 
         let members = self.history.membership().nodes();
         let others = members.filter(|(id, node)| **id != self.node_id && !node.read_replica);
@@ -218,6 +222,7 @@ impl Survivor {
             diverges_after_time: committed.time,
             backup_location,
             backup_index,
+            is_unstoppable: false,
         });
         Some(PendingRecovery { cluster_id: cluster.id.to_vec().into(), survivor_id: self.node_id, old_clusters })
     }
@@ -276,8 +281,8 @@ impl Recovery {
             return Err(refuse(format!("node {node_id} is neither a voter nor a learner")).into());
         };
 
-        let Position { version, monitored_backups, .. } = history.last();
-        let commands = first_commands(last, *version, &cluster.note, monitored_backups, pending.clone());
+        let Position { version, inheritance, .. } = history.last();
+        let commands = first_commands(last, *version, &cluster.note, &inheritance.monitored_backups, pending.clone());
         append_single_member(&mut log, last, node_id, node.clone(), &cluster.note, commands).await?;
         log.close().await?;
         snapshot::relabel(&inspector.group, &cluster.id)?;
@@ -289,13 +294,20 @@ impl Recovery {
     }
 }
 
-/// Returns the last recovery of a directory, whether or not it is still pending.
-pub fn last_recovery(directory: &DataDirectory) -> Option<PendingRecovery> {
-    PendingRecovery::decode(directory.side_file(SideFile::PendingRecovery)?).ok()
-}
-
-/// Returns the continuous backups that the flushed state with this number monitors.
-fn monitored_backups(inspector: &Inspector, state_number: u64) -> Result<Vec<MonitoredBackup>, StoreError> {
+/// Reads what a recovery inherits from the flushed state with this number.
+fn read_inheritance(inspector: &Inspector, state_number: u64) -> Result<Inheritance, StoreError> {
     let engine = inspector.group.engines.open_read_only(&inspector.group.state(state_number))?;
-    Ok(FlushedState::open(engine, None)?.control()?.monitored_backups().to_vec())
+    let state = FlushedState::open(engine, None)?;
+    let control = state.control()?;
+    let mut inheritance =
+        Inheritance { monitored_backups: control.monitored_backups().to_vec(), pending_recovery: None };
+    if control.suspension().refuses_all_writes() {
+        for number in (1..=control.records_count()).rev() {
+            if let Some(suspension) = state.audit(number, 1)?.iter().find_map(suspension_in) {
+                inheritance.pending_recovery = suspension.pending_recovery;
+                break;
+            }
+        }
+    }
+    Ok(inheritance)
 }

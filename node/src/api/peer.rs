@@ -79,7 +79,7 @@ impl Peer for PeerApi {
         let Some(first) = requests.message().await? else {
             return Ok(Response::new(Box::pin(stream::empty())));
         };
-        let from = self.group.envelope_check.replica(caller, first.envelope.as_ref()).await.map_err(to_status)?;
+        let from = self.group.envelope_check.voter(caller, first.envelope.as_ref()).await.map_err(to_status)?;
         if let Some(lost) = first.lost_entry {
             return Err(self.stop_for_lost_entry(from, lost.index));
         }
@@ -119,7 +119,7 @@ impl Peer for PeerApi {
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
         let caller = peer_identity_of(&request);
         let request = request.into_inner();
-        self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.group.envelope_check.voter(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
         let reply = self.group.raft.vote(asked).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
@@ -128,7 +128,7 @@ impl Peer for PeerApi {
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
         let caller = peer_identity_of(&request);
         let request = request.into_inner();
-        self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.group.envelope_check.voter(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
         if self.group.condition.findings().is_restoring_quorum {
             let message = "this leader is bringing a voter up to date, and a new leader would have to start over";
@@ -144,7 +144,7 @@ impl Peer for PeerApi {
     ) -> Result<Response<TransferLeaderReply>, Status> {
         let caller = peer_identity_of(&request);
         let request = request.into_inner();
-        self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+        self.group.envelope_check.voter(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::transfer_from_wire(request).map_err(malformed)?;
         let outcome = match self.group.raft.handle_transfer_leader(asked).await.map_err(stopped)? {
             Ok(()) => Transferred::Accepted(Accepted {}),

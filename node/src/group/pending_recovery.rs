@@ -25,14 +25,17 @@ use std::{
 
 use jangbu_proto::{
     cluster::v1::{
-        AdminCommand, AuditRecord, ChangeSuspension, PendingRecovery, RecoveryConfirmation, SupersedeRequest,
-        admin_command::Command, change_suspension::Change,
+        AuditRecord, ChangeSuspension, PendingRecovery, RecoveryConfirmation, SupersedeRequest,
+        change_suspension::Change,
     },
     reason,
 };
-use jangbu_raft_store::{StateReader, StoreError, control::Suspension, panics::poisoned};
+use jangbu_raft_store::{
+    StateReader, StoreError,
+    control::{Suspension, suspension_in},
+    panics::poisoned,
+};
 use openraft::async_runtime::WatchReceiver as _;
-use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::administration::{Actor, Administration};
@@ -150,12 +153,26 @@ impl RecoveryGuard {
         confirmation: RecoveryConfirmation,
         deadline: Instant,
     ) -> Result<(), CallError> {
-        let RecoveryConfirmation { is_backup_unchanged, accepts_data_loss, are_old_nodes_destroyed } = confirmation;
+        let RecoveryConfirmation {
+            is_backup_unchanged,
+            accepts_data_loss,
+            are_old_nodes_destroyed,
+            ignores_old_backup,
+        } = confirmation;
         let has_backup = recovery.old_clusters.iter().any(|cluster| !cluster.backup_location.is_empty());
-        if has_backup && !is_backup_unchanged && !accepts_data_loss {
+        if has_backup && !is_backup_unchanged && !ignores_old_backup && !accepts_data_loss {
             return Err(refused(
                 "the old cluster's backup hasn't been checked; run the command again with a current version of jangbu",
             ));
+        }
+        if let Some(cluster) = recovery.old_clusters.iter().find(|cluster| cluster.is_unstoppable)
+            && !are_old_nodes_destroyed
+        {
+            return Err(refused(format!(
+                "no node can stop cluster {}, because the survivor of its recovery is gone. Destroy the disks of all \
+                 its nodes, and confirm that with --old-nodes-destroyed",
+                hex(&cluster.cluster_id)
+            )));
         }
         if are_old_nodes_destroyed && !accepts_data_loss {
             old_nodes::check_unreachable(&self.peers, recovery).await.map_err(old_node_is_running)?;
@@ -172,8 +189,9 @@ impl RecoveryGuard {
             Err(error) => {
                 tracing::warn!(survivor_id, %error, "failed to arm the survivor of the recovery");
                 Err(refused(format!(
-                    "only node {survivor_id} can stop the old nodes, but it is unavailable or was removed. Start it, or \
-                     destroy the disks of all old nodes and confirm that with --old-nodes-destroyed"
+                    "only node {survivor_id} can stop the old nodes, but it hasn't confirmed that it does. Start it, and \
+                     run this command again. If it is lost or was removed, destroy the disks of all old nodes, and \
+                     confirm that with --old-nodes-destroyed"
                 )))
             }
         }
@@ -209,12 +227,8 @@ impl RecoveryGuard {
             let count = unread_count.min(RECORDS_PER_READ);
             unread_count -= count;
             let (records, ..) = self.state().audit(unread_count + 1, count as usize).await?;
-            for record in records.iter().rev() {
-                match suspension_change_in(record) {
-                    Some(Change::SuspendWrites(suspend)) => return Ok(suspend.pending_recovery),
-                    Some(Change::ResumeWrites(_)) => return Ok(None),
-                    _ => {}
-                }
+            if let Some(suspension) = records.iter().rev().find_map(suspension_in) {
+                return Ok(suspension.pending_recovery);
             }
         }
         Ok(None)
@@ -222,14 +236,6 @@ impl RecoveryGuard {
 
     fn state(&self) -> &StateReader {
         &self.administration.state
-    }
-}
-
-/// Returns the change of the suspension that an audit record has made, if any.
-fn suspension_change_in(record: &AuditRecord) -> Option<Change> {
-    match AdminCommand::decode(&record.command[..]).ok()?.command? {
-        Command::ChangeSuspension(change) if record.refused.is_empty() => change.change,
-        _ => None,
     }
 }
 
@@ -241,6 +247,9 @@ fn audit_detail(recovery: &PendingRecovery, confirmation: RecoveryConfirmation) 
     if confirmation.accepts_data_loss {
         parts.push("--accept-data-loss".into());
     }
+    if confirmation.ignores_old_backup {
+        parts.push("--ignore-old-backup".into());
+    }
     if confirmation.are_old_nodes_destroyed {
         parts.push("--old-nodes-destroyed".into());
     }
@@ -249,9 +258,9 @@ fn audit_detail(recovery: &PendingRecovery, confirmation: RecoveryConfirmation) 
 
 fn old_node_is_running(finding: String) -> CallError {
     refused(format!(
-        "{finding}, so it may have payments that this cluster is missing. If a majority of the old voters can run, \
-         abandon this recovery (docs/operating/recovery.md). Otherwise disable that node, or override this check with \
-         --accept-data-loss"
+        "{finding}. The old cluster may have payments that this cluster is missing. If a majority of its voters can \
+         run, abandon this recovery (docs/operating/recovery.md). Otherwise disable its nodes, or override this check \
+         with --accept-data-loss"
     ))
 }
 

@@ -169,7 +169,9 @@ fn cause_to_stop(peers: &Common, received: &PeerNotice, membership: &StoredMembe
     if proves_removal(notice, cluster_id, membership.log_id().as_ref()) {
         return Some(NodeError::Removed { node: peers.identity.node_id, how: format!("reported by node {by}") });
     }
-    if let Some(reason) = peers.log_positions.rollback(*by, notice.log_position, membership) {
+    if membership.voter_ids().any(|voter| voter == *by)
+        && let Some(reason) = peers.log_positions.rollback(*by, notice.log_position)
+    {
         return Some(NodeError::RolledBack(reason));
     }
     supersession(received, cluster_id, membership)

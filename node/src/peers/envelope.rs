@@ -177,7 +177,7 @@ impl EnvelopeCheck {
             raft,
             reader,
             newcomers: Arc::default(),
-            old_node_calls: Arc::new(OldNodeCalls::new(peers.identity.pending_recovery().as_ref())),
+            old_node_calls: Arc::new(OldNodeCalls::new(peers.identity.pending_recovery())),
             end,
         }
     }
@@ -206,15 +206,24 @@ impl EnvelopeCheck {
         self.check_receiver(&envelope)?;
         self.check_replica(envelope.from_node)?;
         self.check_incarnation(envelope.from_node, &envelope.from_incarnation)?;
-        self.check_own_log(&envelope)?;
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        if membership.voter_ids().any(|voter| voter == envelope.from_node) {
+            self.check_own_log(&envelope)?;
+        }
         check_callers_log(&self.identity, &self.log_positions, &envelope)?;
         Ok(envelope.from_node)
     }
 
+    /// Does what [`Self::replica`] does, for a call that only a candidate or a leader makes.
+    pub async fn voter(&self, caller: PeerIdentity, envelope: Option<&Envelope>) -> Result<u64, CallError> {
+        let from = self.replica(caller, envelope).await?;
+        self.check_own_log(&Claim::read(envelope)?)?;
+        Ok(from)
+    }
+
     /// Fences this node if the caller remembers a longer log than the one with which this node has started.
     fn check_own_log(&self, envelope: &Claim) -> Result<(), CallError> {
-        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let Some(cause) = self.log_positions.rollback(envelope.from_node, envelope.to_log_position, &membership) else {
+        let Some(cause) = self.log_positions.rollback(envelope.from_node, envelope.to_log_position) else {
             return Ok(());
         };
         self.reader.fence(cause.clone());
@@ -265,7 +274,12 @@ impl EnvelopeCheck {
             || membership.nodes().next().is_none()
             // Ids only grow: one above all that are known here may be of a node that joined while this one was away.
             || (node > self.reader.highest_node_id() && self.newcomers.are_possible(&membership));
-        if may_call { Ok(()) } else { Err(self.not_a_member(node)) }
+        if may_call {
+            return Ok(());
+        }
+        // With TLS, this refusal comes before the envelope is read, so the caller's cluster isn't known.
+        self.old_node_calls.note(node, None);
+        Err(self.not_a_member(node))
     }
 
     /// Checks that the caller is the node that it claims to be, and that the call is from another node to this one.
@@ -288,7 +302,8 @@ impl EnvelopeCheck {
 
     /// Checks that the call is for this node's cluster and incarnation.
     fn check_receiver(&self, envelope: &Claim) -> Result<(), CallError> {
-        check_cluster(&self.identity, envelope).inspect_err(|_| self.old_node_calls.note(envelope.from_node))?;
+        check_cluster(&self.identity, envelope)
+            .inspect_err(|_| self.old_node_calls.note(envelope.from_node, Some(envelope.cluster_id)))?;
         if envelope.to_incarnation != self.identity.info.incarnation {
             let message = format!("the call is for another incarnation of node {}", self.identity.node_id);
             return Err(CallError::denied(reason::WRONG_INCARNATION, message));
@@ -337,7 +352,6 @@ impl EnvelopeCheck {
     /// Returns the error for a caller that isn't a member. If the caller's removal is committed, the error includes the
     /// proof, so that the caller can end its process.
     fn not_a_member(&self, node: u64) -> CallError {
-        self.old_node_calls.note(node);
         let removed_by = self.reader.removed(node);
         let message = match removed_by {
             Some(_) => format!("node {node} was removed from the cluster"),

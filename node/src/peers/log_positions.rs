@@ -16,6 +16,8 @@
 //!   peer can't stop a running cluster.
 //! * A starting node reports the position at which it started, although its log may grow. Any higher position therefore
 //!   comes from an earlier run.
+//! * A caller that asks for a vote or sends entries counts as a voter, because the membership in an old copy may not
+//!   have it yet.
 //! * A position is learned only from a reply at the member's address, never from a call, which a clone could make.
 //! * A position belongs to one cluster and one incarnation.
 //!
@@ -30,7 +32,7 @@ use std::{
 };
 
 use jangbu_proto::entry::NodeInfo;
-use jangbu_raft_store::{identity::SideFile, panics::poisoned, type_config::StoredMembership};
+use jangbu_raft_store::{identity::SideFile, panics::poisoned};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -85,17 +87,15 @@ impl LogPositions {
     }
 
     /// Returns the reason why this node must stop, if it is starting and the voter `peer` remembers a longer log.
-    pub fn rollback(&self, peer: u64, remembered: u64, membership: &StoredMembership) -> Option<String> {
-        let own = self.own_at_start()?;
-        if remembered <= own || membership.voter_ids().all(|voter| voter != peer) {
-            return None;
-        }
+    pub fn rollback(&self, peer: u64, remembered: u64) -> Option<String> {
+        let own = self.own_at_start().filter(|own| *own < remembered)?;
         let this = self.identity.node_id;
         Some(format!(
             "node {this} has lost the end of its log, which ends at byte {own}, although node {peer} has seen it reach \
              byte {remembered}: its data directory has been rolled back, for example by a restore from a disk \
              snapshot. It must not vote again under its old id: start it with a new node_id and an empty data_dir, and \
-             run: jangbu node replace {this} PEER (its peer address)"
+             run: jangbu node replace {this} PEER (its peer address). If too few voters remain for that, see \
+             \"Disk snapshots\" in docs/operating/recovery.md"
         ))
     }
 

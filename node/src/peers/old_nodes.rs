@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use jangbu_proto::{
     cluster::v1::{Envelope, IdentifyRequest, OldCluster, OldNode, PendingRecovery},
@@ -27,20 +28,33 @@ const ASK_LIMIT: Duration = Duration::from_secs(2);
 /// How long a call counts as recent. A running node polls its members every five seconds.
 const RECENT_FOR: Duration = Duration::from_secs(15);
 
-/// The time of each old node's last call to this survivor, by node id.
-pub struct OldNodeCalls(Mutex<BTreeMap<u64, Option<Instant>>>);
+/// The most callers that are remembered. It exceeds the number of voters and learners in any cluster.
+const CALLERS_MAX: usize = 64;
+
+/// The calls of old nodes to the survivor of a pending recovery.
+pub struct OldNodeCalls {
+    /// The ids of the old clusters. The list is empty on any other node.
+    cluster_ids: Vec<Bytes>,
+    /// The time of each recent caller's last call, by node id.
+    called_at: Mutex<BTreeMap<u64, Instant>>,
+}
 
 impl OldNodeCalls {
-    pub fn new(recovery: Option<&PendingRecovery>) -> Self {
-        let old_clusters = recovery.into_iter().flat_map(|recovery| &recovery.old_clusters);
-        let nodes = old_clusters.flat_map(|cluster| &cluster.nodes);
-        Self(Mutex::new(nodes.map(|node| (node.node_id, None)).collect()))
+    pub fn new(recovery: Option<PendingRecovery>) -> Self {
+        let old_clusters = recovery.unwrap_or_default().old_clusters;
+        Self { cluster_ids: old_clusters.into_iter().map(|old| old.cluster_id).collect(), called_at: Mutex::default() }
     }
 
-    /// Notes a refused call, if it comes from an old node.
-    pub fn note(&self, node_id: u64) {
-        if let Some(called_at) = self.lock().get_mut(&node_id) {
-            *called_at = Some(Instant::now());
+    /// Notes the refused call of a non-member, unless its cluster is known not to be an old one. The node's id says
+    /// nothing, because the old cluster may have added nodes that the survivor never knew.
+    pub fn note(&self, node_id: u64, cluster_id: Option<[u8; 16]>) {
+        if !self.cluster_ids.iter().any(|old_id| cluster_id.is_none_or(|id| id[..] == old_id[..])) {
+            return;
+        }
+        let mut calls = self.lock();
+        calls.retain(|id, called_at| *id != node_id && called_at.elapsed() < RECENT_FOR);
+        if calls.len() < CALLERS_MAX {
+            calls.insert(node_id, Instant::now());
         }
     }
 
@@ -64,12 +78,12 @@ impl OldNodeCalls {
 
     fn within(&self, duration: Duration) -> Vec<u64> {
         let calls = self.lock();
-        let recent = calls.iter().filter(|(_, called_at)| called_at.is_some_and(|at| at.elapsed() < duration));
+        let recent = calls.iter().filter(|(_, called_at)| called_at.elapsed() < duration);
         recent.map(|(node_id, _)| *node_id).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Option<Instant>>> {
-        self.0.lock().unwrap_or_else(poisoned)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
+        self.called_at.lock().unwrap_or_else(poisoned)
     }
 }
 
@@ -79,7 +93,9 @@ pub async fn check_unreachable(peers: &Peers, recovery: &PendingRecovery) -> Res
     for cluster in &recovery.old_clusters {
         checks.extend(cluster.nodes.iter().map(|node| check_node(peers, cluster, node)));
     }
-    join_all(checks).await.into_iter().collect()
+    // All findings are reported, because the operator can only override them together.
+    let findings: Vec<String> = join_all(checks).await.into_iter().filter_map(Result::err).collect();
+    if findings.is_empty() { Ok(()) } else { Err(findings.join("; ")) }
 }
 
 async fn check_node(peers: &Peers, cluster: &OldCluster, node: &OldNode) -> Result<(), String> {

@@ -57,7 +57,7 @@ impl SnapshotReception {
             _ => return Err(Malformed::new("message", "must begin with an offer").into()),
         };
         // The sender is checked again after each long wait, because it may have been removed from the cluster.
-        let from = self.envelope_check.replica(caller, offer.envelope.as_ref()).await?;
+        let from = self.envelope_check.voter(caller, offer.envelope.as_ref()).await?;
         let vote = convert::vote_from_wire(offer.vote)?;
         let _turn = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
         self.envelope_check.check_replica(from)?;

@@ -40,7 +40,7 @@ use jangbu_proto::{
 };
 use prost::Message;
 pub use quotas::{EACH_LEDGER, Quotas};
-pub use suspension::Suspension;
+pub use suspension::{Suspension, suspension_in};
 
 use self::backups::Backups;
 

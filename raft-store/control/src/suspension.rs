@@ -12,10 +12,14 @@ use std::collections::BTreeSet;
 
 use jangbu_proto::{
     Malformed,
-    cluster::v1::{self, ChangeSuspension, change_suspension::Change},
+    cluster::v1::{
+        self, AdminCommand, AuditRecord, ChangeSuspension, SuspendWrites, admin_command::Command,
+        change_suspension::Change,
+    },
     identity::Identity,
     token,
 };
+use prost::Message as _;
 
 /// The most identities that may write while writes are suspended. Their names must fit into one log entry.
 const ALLOWED_WRITERS_MAX: usize = 16;
@@ -116,6 +120,18 @@ impl Suspension {
     }
 }
 
+/// Returns the suspension of writes that an audit record has made, if it has made one.
+pub fn suspension_in(record: &AuditRecord) -> Option<SuspendWrites> {
+    match AdminCommand::decode(&record.command[..]).ok()?.command? {
+        Command::ChangeSuspension(ChangeSuspension { change: Some(Change::SuspendWrites(suspension)) })
+            if record.refused.is_empty() =>
+        {
+            Some(suspension)
+        }
+        _ => None,
+    }
+}
+
 /// Checks the fields of a change, without regard to what is suspended.
 pub(crate) fn check_fields(change: &ChangeSuspension) -> Result<(), Malformed> {
     match &change.change {
@@ -152,7 +168,7 @@ fn check_identity(field: &str, identity: &str) -> Result<(), Malformed> {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_proto::cluster::v1::{ResumeWrites, SuspendWrites};
+    use jangbu_proto::cluster::v1::ResumeWrites;
 
     use super::*;
 

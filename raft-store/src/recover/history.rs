@@ -13,7 +13,7 @@ use jangbu_control::{VERSION_MIN, monitored_after};
 use jangbu_proto::{
     Malformed,
     batch::{Batch, Kind},
-    cluster::v1::{AdminCommand, MonitoredBackup, admin_command},
+    cluster::v1::{AdminCommand, MonitoredBackup, PendingRecovery, admin_command, change_suspension::Change},
     entry::NodeInfo,
 };
 use jangbu_raft_log::type_config::{Command, Entry, LogId, StoredMembership};
@@ -29,8 +29,15 @@ pub struct Position {
     /// A log time, in nanoseconds since the Unix epoch, that precedes everything that later entries book.
     pub time: u64,
     pub(crate) version: u32,
-    pub(crate) monitored_backups: Arc<[MonitoredBackup]>,
+    pub(crate) inheritance: Arc<Inheritance>,
     membership: Arc<StoredMembership>,
+}
+
+/// What a recovery must write to the log again, because the new cluster's first entries would discard it.
+#[derive(Clone, Debug, Default)]
+pub struct Inheritance {
+    pub(crate) monitored_backups: Vec<MonitoredBackup>,
+    pub(crate) pending_recovery: Option<PendingRecovery>,
 }
 
 /// The last entry that is known to be committed, and the entries that follow it.
@@ -44,7 +51,7 @@ impl History {
     /// Creates the history of a flushed state and the log `entries` that follow it. Returns `None` if both are empty.
     pub fn new(
         state: &StateHeader,
-        monitored_backups: &[MonitoredBackup],
+        inheritance: Inheritance,
         entries: &[Entry],
         committed: Option<LogId>,
     ) -> Result<Option<History>, Malformed> {
@@ -54,7 +61,7 @@ impl History {
                     log_id,
                     time: state.head.last_timestamp,
                     version: state.version,
-                    monitored_backups: monitored_backups.into(),
+                    inheritance: Arc::new(inheritance),
                     membership: Arc::new(state.membership.clone()),
                 };
                 (position, entries)
@@ -141,7 +148,7 @@ impl Position {
             log_id: entry.log_id,
             time: 0,
             version: VERSION_MIN,
-            monitored_backups: Arc::default(),
+            inheritance: Arc::default(),
             membership: Arc::default(),
         };
         empty.with(entry)
@@ -185,7 +192,16 @@ impl Position {
         match command.command {
             Some(admin_command::Command::RaiseVersion(raise)) => self.version = self.version.max(raise.version),
             Some(admin_command::Command::Note(note)) => {
-                self.monitored_backups = monitored_after(&self.monitored_backups, &note, self.log_id.index).into();
+                let backups = &mut Arc::make_mut(&mut self.inheritance).monitored_backups;
+                *backups = monitored_after(backups, &note, self.log_id.index);
+            }
+            Some(admin_command::Command::ChangeSuspension(change)) => {
+                let pending = &mut Arc::make_mut(&mut self.inheritance).pending_recovery;
+                match change.change {
+                    Some(Change::SuspendWrites(suspension)) => *pending = suspension.pending_recovery,
+                    Some(Change::ResumeWrites(_)) => *pending = None,
+                    _ => {}
+                }
             }
             _ => {}
         }

@@ -20,7 +20,10 @@ pub struct OldClusterOptions {
     /// pending recovery was recovered again, specify each old cluster's backup, the oldest first.
     #[arg(long, value_name = "LOCATION")]
     old_backup: Vec<String>,
-    /// Continue even if an old node is running, if the old backup has grown, or if either can't be checked.
+    /// Continue even if the old backup has grown, or can't be checked. The old nodes are still checked.
+    #[arg(long)]
+    ignore_old_backup: bool,
+    /// Skip the checks of both the old nodes and the old backup. This stops even an old cluster that is serving.
     #[arg(long)]
     accept_data_loss: bool,
     /// Confirm that the disks of all old nodes are destroyed. Required if the survivor is down or was removed.
@@ -36,6 +39,7 @@ impl OldClusterOptions {
             is_backup_unchanged: false,
             accepts_data_loss: self.accept_data_loss,
             are_old_nodes_destroyed: self.old_nodes_destroyed,
+            ignores_old_backup: self.ignore_old_backup,
         };
         let Some(recovery) = recovery else { return Ok(options) };
         for cluster in &recovery.old_clusters {
@@ -46,7 +50,7 @@ impl OldClusterOptions {
                 Divergence::new(cluster.diverges_after_index, cluster.diverges_after_time)
             ));
         }
-        if self.accept_data_loss {
+        if self.accept_data_loss || self.ignore_old_backup {
             return Ok(options);
         }
         let with_backups = recovery.old_clusters.iter().filter(|cluster| !cluster.backup_location.is_empty());
@@ -61,11 +65,12 @@ impl OldClusterOptions {
 async fn check_backup(location: &str, cluster: &OldCluster) -> Result<(), Failure> {
     let last_index = last_archived(location, cluster).await.map_err(|failure| {
         Failure::new(Kind::Conflict, format!("failed to check whether the old backup has grown: {failure}")).advise(
-            "give this command access to the backup, with --old-backup if it has another location here; or skip the \
-             checks with --accept-data-loss",
+            "give this command access to the backup, with --old-backup if it has another location here; or skip this \
+             check with --ignore-old-backup",
         )
     })?;
-    if last_index <= cluster.backup_index {
+    // A backup may store entries late that the survivor has too.
+    if last_index <= cluster.backup_index.max(cluster.diverges_after_index) {
         return Ok(());
     }
     let message = format!(
@@ -73,8 +78,9 @@ async fn check_backup(location: &str, cluster: &OldCluster) -> Result<(), Failur
          the recovery",
         cluster.backup_index
     );
-    Err(Failure::new(Kind::Conflict, message)
-        .advise("abandon this recovery (docs/operating/recovery.md), or give up those entries with --accept-data-loss"))
+    Err(Failure::new(Kind::Conflict, message).advise(
+        "abandon this recovery (docs/operating/recovery.md), or give up those entries with --ignore-old-backup",
+    ))
 }
 
 /// Returns the last entry in a cluster's backup. It reads only the objects' names, so it needs no key.

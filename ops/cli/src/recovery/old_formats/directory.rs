@@ -116,7 +116,7 @@ impl OldDirectory {
 
         let flushed_index = state.header.applied.map(|applied| applied.index);
         let Inspection { committed, entries, .. } = self.read_log(workspace, flushed_index)?;
-        let history = History::new(&state.header, &[], &entries, committed).map_err(unreadable_entry)?;
+        let history = History::new(&state.header, Default::default(), &entries, committed).map_err(unreadable_entry)?;
         let history = history.ok_or_else(|| refuse("its log is empty"))?;
         Ok(Replica { history, entries, state })
     }
