@@ -17,7 +17,7 @@ use crate::{
     command::{SUCCESS, exits, run_command, until_healthy},
 };
 
-const JUMP_S: u64 = 7_200;
+pub(crate) const JUMP_S: u64 = 7_200;
 const JUMP_NS: u64 = JUMP_S * 1_000_000_000;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,7 +75,7 @@ async fn log_time_that_is_ahead_fails_health_until_it_is_acknowledged() {
 }
 
 /// The wall clocks of all nodes, which libfaketime shifts by the offset in a file.
-struct FakeClocks {
+pub(crate) struct FakeClocks {
     directory: TempDir,
     environment: Vec<(&'static str, String)>,
     /// The process that owns the library's shared memory, which a killed node would otherwise leave behind.
@@ -83,7 +83,7 @@ struct FakeClocks {
 }
 
 impl FakeClocks {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut wrapper = Command::new("faketime")
             .args(["-m", "-f", "+0", "sh", "-c", "printenv LD_PRELOAD FAKETIME_SHARED; cat"])
             .stdin(Stdio::piped())
@@ -117,12 +117,20 @@ impl FakeClocks {
         cluster.initialize().await;
         cluster.until_serving().await;
         open_accounts(&cluster, 1).await;
-        for id in cluster.ids() {
-            let address = &cluster.node(id).addresses.metrics;
-            let has_compared = async || metrics(address).contains("jangbu_clock_offset_seconds{").then_some(());
-            until(format!("node {id} has compared its clock"), has_compared).await;
-        }
+        until_clocks_are_compared(&cluster).await;
         cluster
+    }
+
+    /// Restarts a cluster with these clocks, sets them ahead by [`JUMP_S`], and waits until all nodes ignore the jump.
+    pub(crate) async fn restart_and_jump(&self, cluster: &mut Cluster) {
+        cluster.kill_all();
+        for id in cluster.ids() {
+            cluster.node_mut(id).start_in(&self.environment, None);
+        }
+        cluster.until_serving().await;
+        until_clocks_are_compared(cluster).await;
+        self.set_ahead(JUMP_S);
+        until_all(cluster, "ignores the jump", |status| status.clock_jump_ms > 0).await;
     }
 
     fn set_ahead(&self, seconds: u64) {
@@ -152,6 +160,14 @@ fn now_ns() -> u64 {
 async fn is_payment_ahead(cluster: &Cluster) -> bool {
     let pay = async || cluster.client(1).create_transfers(&[payment(1)], Duration::from_secs(10)).await;
     until_ok("a payment is booked", pay).await.results[0].timestamp > now_ns() + JUMP_NS / 2
+}
+
+async fn until_clocks_are_compared(cluster: &Cluster) {
+    for id in cluster.ids() {
+        let address = &cluster.node(id).addresses.metrics;
+        let has_compared = async || metrics(address).contains("jangbu_clock_offset_seconds{").then_some(());
+        until(format!("node {id} has compared its clock"), has_compared).await;
+    }
 }
 
 async fn until_all(cluster: &Cluster, what: &str, condition: impl Fn(&StatusReply) -> bool) {

@@ -32,6 +32,7 @@ use tonic::{Code, Status};
 
 use crate::{
     access_control::{bearer, create, metrics},
+    clock_jumps::{FakeClocks, JUMP_S},
     command::{SUCCESS, exits},
 };
 
@@ -193,6 +194,21 @@ async fn a_token_expires_on_an_open_stream_and_in_a_long_poll() {
     assert_eq!(reason::details(&refused).reason, reason::IDENTITY_EXPIRED, "{refused:?}");
     assert_eq!(pay_on_stream().await.unwrap_err(), reason::IDENTITY_EXPIRED);
     assert_eq!(fixture.http_get(&token, "/v1/accounts/1").await.0, 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_from_before_and_after_an_ignored_clock_jump_are_accepted() {
+    let clocks = FakeClocks::new();
+    let signer = Signer::new("a");
+    let mut fixture = Fixture::start(3, Some(&signer)).await;
+    clocks.restart_and_jump(&mut fixture.cluster).await;
+
+    for issued_at_s in [now_s(), now_s() + JUMP_S] {
+        let mut claims = claims_with("iat", issued_at_s);
+        claims["exp"] = json!(issued_at_s + 3_600);
+        let shop = fixture.client(1, &signer.sign(&claims));
+        until_ok(format!("a token issued at {issued_at_s} is accepted"), async || pay(&shop).await).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ mod log_positions;
 use std::{fs, path::Path, process::Command, time::Duration};
 
 use jangbu_ledger::TransferId;
-use jangbu_proto::convert::Consistency;
+use jangbu_proto::{cluster::v1::RemoveMemberRequest, convert::Consistency};
 use jangbu_raft_store::{log, vfs::StdVfs};
 use jangbu_tests::{Cluster, Node, Signal, Sizes, open_accounts, payment, until, until_ok};
 
@@ -132,6 +132,20 @@ impl Incident {
         cluster.node_mut(restored).wipe();
         fs::rename(&snapshot, &data).unwrap();
         Incident { cluster, leader, restored, away, transfer }
+    }
+}
+
+/// Replaces two running voters with the new nodes 4 and 5, and stops the replaced nodes.
+pub(crate) async fn replace_voters(cluster: &mut Cluster, replaced: [u64; 2]) {
+    for id in [4, 5] {
+        cluster.new_node(id).start();
+        cluster.add_member(id).await;
+    }
+    cluster.move_leader(4).await;
+    for node_id in replaced {
+        let request = || RemoveMemberRequest { node_id, force: false };
+        until_ok("the voter is removed", async || cluster.client(4).operator().remove_member(request()).await).await;
+        cluster.detach(node_id).kill();
     }
 }
 

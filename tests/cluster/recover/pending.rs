@@ -4,10 +4,14 @@
 use std::fs;
 
 use jangbu_program::text;
-use jangbu_tests::{Cluster, Node, Payments, Workload, check_history, until};
+use jangbu_tests::{Cluster, Node, Payments, Settings, Sizes, Workload, check_history, open_accounts, until};
 
-use super::{Incident, data_dir, failing_health_report, recover};
-use crate::command::{CONFLICT, SUCCESS, UNHEALTHY, exits, exits_at, json_output, run_command_at, until_healthy};
+use super::{Incident, copy_directory, data_dir, failing_health_report, recover};
+use crate::{
+    command::{CONFLICT, SUCCESS, UNHEALTHY, exits, exits_at, json_output, run_command_at, until_healthy},
+    failing_disks::take_snapshots,
+    restored_disk::{pay_at, replace_voters},
+};
 
 const SURVIVOR: u64 = 3;
 
@@ -19,11 +23,7 @@ async fn an_abandoned_recovery_costs_one_replacement() {
     cluster.kill_all();
     recover(&[&data_dir(&cluster, SURVIVOR), "--backup", &backup]);
     cluster.start_all();
-    until("the survivor is ready, and has refused an old node", async || {
-        let status = cluster.status(SURVIVOR).await;
-        (status.ready && !status.calling_old_node_ids.is_empty()).then_some(())
-    })
-    .await;
+    until_an_old_node_calls(&cluster).await;
     let workload = Workload::continue_at(&cluster, &[1, 2], Payments::default(), history);
     workload.until_progress(100, "while the survivor is running").await;
 
@@ -36,6 +36,12 @@ async fn an_abandoned_recovery_costs_one_replacement() {
         let advice = refusal_at(&cluster, SURVIVOR, command).await;
         assert!(advice.contains("abandon this recovery"), "{advice}");
     }
+    fs::rename(&backup, format!("{backup}-moved")).expect("the backup exists");
+    let advice = refusal_at(&cluster, SURVIVOR, &RESUME).await;
+    assert!(advice.contains("--ignore-old-backup") && !advice.contains("--accept-data-loss"), "{advice}");
+    let advice = refusal_at(&cluster, SURVIVOR, &["resume", "writes", "--ignore-old-backup"]).await;
+    assert!(advice.contains("of the old cluster is running"), "{advice}");
+
     let misspelt = ["suspend", "writes", "--except", "token:", "--accept-data-loss"];
     assert!(!run_command_at(&cluster, &[SURVIVOR], &misspelt).status.success());
     assert_is_pending(&cluster, SURVIVOR).await;
@@ -77,9 +83,9 @@ async fn writes_are_allowed_despite_a_grown_backup_only_on_request_and_that_is_f
     let said = refusal_at(&cluster, SURVIVOR, &["resume", "writes", "--old-backup", &moved]).await;
     assert!(said.contains("has grown from entry"), "{said}");
 
-    exits(SUCCESS, &cluster, &["resume", "writes", "--accept-data-loss"]);
+    exits(SUCCESS, &cluster, &["resume", "writes", "--ignore-old-backup"]);
     let audit_trail = json_output(&cluster, &["audit", "list"]).to_string();
-    assert!(audit_trail.contains("supersede") && audit_trail.contains(", --accept-data-loss"), "{audit_trail}");
+    assert!(audit_trail.contains("supersede") && audit_trail.contains(", --ignore-old-backup"), "{audit_trail}");
 
     exits(SUCCESS, &cluster, &["suspend", "writes"]);
     cluster.kill_all();
@@ -87,6 +93,47 @@ async fn writes_are_allowed_despite_a_grown_backup_only_on_request_and_that_is_f
     cluster.until_serving().await;
     assert!(cluster.status(SURVIVOR).await.pending_recovery.is_none());
     assert_is_stopped(&mut old_node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `recovery`"]
+async fn a_backup_that_has_grown_only_by_entries_of_the_survivor_does_not_block_writes() {
+    let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
+    let backup = format!("{}-backup", data_dir(&cluster, SURVIVOR));
+    let earlier_backup = format!("{backup}-earlier");
+    open_accounts(&cluster, 1).await;
+    exits(SUCCESS, &cluster, &["backup", "run", &backup]);
+    copy_directory(&backup, &earlier_backup);
+    pay_at(&cluster, 1).await;
+    exits(SUCCESS, &cluster, &["backup", "run", &backup]);
+    // After a snapshot, the survivor's disk shows that all entries in the backup are committed.
+    cluster.until_serving().await;
+    take_snapshots(&cluster).await;
+    cluster.kill_all();
+    let _lost = [1, 2].map(|id| cluster.detach(id));
+
+    recover(&[&data_dir(&cluster, SURVIVOR), "--backup", &earlier_backup]);
+    cluster.start_all();
+    cluster.until_serving().await;
+    exits(SUCCESS, &cluster, &["resume", "writes", "--old-backup", &backup]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `recovery`"]
+async fn calls_of_old_nodes_that_the_survivor_never_knew_block_writes() {
+    let mut cluster = Cluster::start().await;
+    cluster.node_mut(SURVIVOR).kill();
+    replace_voters(&mut cluster, [1, 2]).await;
+    let _running = [4, 5].map(|id| cluster.detach(id));
+    recover(&[&data_dir(&cluster, SURVIVOR), "--no-backup"]);
+    cluster.start_all();
+    until_an_old_node_calls(&cluster).await;
+    let said = refusal_at(&cluster, SURVIVOR, &RESUME).await;
+    assert!(said.contains("is calling the survivor"), "{said}");
+
+    exits(SUCCESS, &cluster, &["resume", "writes", "--accept-data-loss"]);
+    let audit_trail = json_output(&cluster, &["audit", "list"]).to_string();
+    assert!(audit_trail.contains(", --accept-data-loss"), "{audit_trail}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,6 +194,31 @@ async fn a_second_recovery_of_a_pending_survivor_still_checks_and_stops_the_firs
     assert_is_stopped(&mut old_node).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; runs in the suite `recovery`"]
+async fn a_second_recovery_from_an_added_node_requires_that_the_first_cluster_is_destroyed() {
+    for is_flushed in [false, true] {
+        let (mut cluster, mut old_node) = successor_with_three_voters().await;
+        if is_flushed {
+            take_snapshots(&cluster).await;
+        }
+        cluster.kill_all();
+        let _lost = [SURVIVOR, 5].map(|id| cluster.detach(id));
+        recover(&[&data_dir(&cluster, 4), "--no-backup"]);
+        cluster.start_all();
+        cluster.until_serving().await;
+
+        let first_id = start(&mut old_node).await;
+        let said = refusal_at(&cluster, 4, &RESUME).await;
+        assert!(said.contains(&format!("no node can stop cluster {first_id}")), "{said}");
+        let confirmed = ["resume", "writes", "--old-nodes-destroyed"];
+        let said = refusal_at(&cluster, 4, &confirmed).await;
+        assert!(said.contains("node 1 of the old cluster"), "{said}");
+        old_node.kill();
+        exits(SUCCESS, &cluster, &confirmed);
+    }
+}
+
 /// Returns a pending successor that node 4 leads, and the stopped node 1 of the old cluster.
 async fn successor_with_three_voters() -> (Cluster, Node) {
     let mut cluster = Cluster::start().await;
@@ -161,6 +233,14 @@ async fn successor_with_three_voters() -> (Cluster, Node) {
     cluster.move_leader(4).await;
     cluster.until_serving().await;
     (cluster, old_node)
+}
+
+async fn until_an_old_node_calls(cluster: &Cluster) {
+    until("the survivor is ready, and has refused an old node", async || {
+        let status = cluster.status(SURVIVOR).await;
+        (status.ready && !status.calling_old_node_ids.is_empty()).then_some(())
+    })
+    .await;
 }
 
 /// Runs a command that must be refused, and checks that the recovery is still pending. Returns the standard error.

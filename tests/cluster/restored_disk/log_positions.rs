@@ -8,10 +8,10 @@ use std::{
 
 use jangbu_ledger::TransferId;
 use jangbu_proto::cluster::v1::{DigestsRequest, peer_client::PeerClient};
-use jangbu_tests::{Cluster, damage, open_accounts, until, until_ok};
+use jangbu_tests::{Cluster, Settings, damage, open_accounts, until, until_ok};
 use serde_json::Value;
 
-use super::{copy_directory, copy_running_node, is_booked, pay_at, start_with_long_timeouts};
+use super::{copy_directory, copy_running_node, is_booked, pay_at, replace_voters, start_with_long_timeouts};
 use crate::{peer_port::KeyHolder, recover::recover};
 
 /// The only node that keeps the last payment.
@@ -28,12 +28,39 @@ const LONG_ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolled_back_follower_is_fenced_before_it_votes() {
-    Rollback::prepare(INTACT).await.assert_is_fenced_and_nothing_is_lost().await;
+    let output = Rollback::prepare(INTACT).await.assert_is_fenced_and_nothing_is_lost().await;
+    assert!(!output.contains("serving"), "the node took part in Raft: {output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolled_back_leader_is_fenced_before_it_votes() {
-    Rollback::prepare(RESTORED).await.assert_is_fenced_and_nothing_is_lost().await;
+    let output = Rollback::prepare(RESTORED).await.assert_is_fenced_and_nothing_is_lost().await;
+    assert!(!output.contains("serving"), "the node took part in Raft: {output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_before_the_cluster_was_initialized_is_fenced_before_it_votes() {
+    let mut cluster = Cluster::not_started(Settings::default());
+    cluster.start_all();
+    cluster.status(RESTORED).await;
+    let disk_snapshot = take_disk_snapshot(&cluster);
+    cluster.initialize().await;
+    cluster.until_serving().await;
+    open_accounts(&cluster, INTACT).await;
+
+    let rollback = Rollback::to(disk_snapshot, cluster, Roles { intact: INTACT, witness: WITNESS, leader: INTACT });
+    rollback.await.assert_is_fenced_and_nothing_is_lost().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_before_both_other_voters_were_replaced_is_fenced_before_it_votes() {
+    let mut cluster = Cluster::start().await;
+    open_accounts(&cluster, RESTORED).await;
+    let disk_snapshot = take_disk_snapshot(&cluster);
+    replace_voters(&mut cluster, [1, 3]).await;
+
+    let rollback = Rollback::to(disk_snapshot, cluster, Roles { intact: 4, witness: 5, leader: 4 });
+    rollback.await.assert_is_fenced_and_nothing_is_lost().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,6 +140,14 @@ struct Rollback {
     cluster: Cluster,
     disk_snapshot: PathBuf,
     transfer: TransferId,
+    roles: Roles,
+}
+
+/// The ids of the nodes that have the roles of [`INTACT`] and [`WITNESS`], and of the leader during the last payment.
+struct Roles {
+    intact: u64,
+    witness: u64,
+    leader: u64,
 }
 
 impl Rollback {
@@ -120,50 +155,61 @@ impl Rollback {
         let mut cluster = Cluster::start().await;
         open_accounts(&cluster, INTACT).await;
         cluster.until_serving().await;
-        let disk_snapshot = cluster.node(RESTORED).data.with_extension("snapshot");
-        copy_running_node(cluster.node(RESTORED), &disk_snapshot);
+        let disk_snapshot = take_disk_snapshot(&cluster);
+        Rollback::to(disk_snapshot, cluster, Roles { intact: INTACT, witness: WITNESS, leader }).await
+    }
 
+    /// Makes payments, stops the cluster, and replaces the restored node's directory with `disk_snapshot`.
+    async fn to(disk_snapshot: PathBuf, mut cluster: Cluster, roles: Roles) -> Rollback {
         // The copy may have bytes that weren't synced yet, so the stored position must rise several times.
         for _ in 0..3 {
-            let before = remembered_position(&cluster);
+            let before = remembered_position(&cluster, roles.witness);
             until("the witness stores a higher position", async || {
-                pay_at(&cluster, INTACT).await;
-                (remembered_position(&cluster) > before).then_some(())
+                pay_at(&cluster, roles.intact).await;
+                (remembered_position(&cluster, roles.witness) > before).then_some(())
             })
             .await;
         }
-        cluster.move_leader(leader).await;
-        cluster.node_mut(WITNESS).kill();
-        let transfer = pay_at(&cluster, INTACT).await;
+        cluster.move_leader(roles.leader).await;
+        cluster.node_mut(roles.witness).kill();
+        let transfer = pay_at(&cluster, roles.intact).await;
         cluster.kill_all();
         copy_directory(&disk_snapshot, &cluster.node(RESTORED).data);
-        Rollback { cluster, disk_snapshot, transfer }
+        Rollback { cluster, disk_snapshot, transfer, roles }
     }
 
-    async fn assert_is_fenced_and_nothing_is_lost(self) {
-        let Rollback { mut cluster, transfer, .. } = self;
-        for id in [WITNESS, RESTORED] {
+    /// Checks the fence and the last payment. Returns the restored node's output from the run in which it was fenced.
+    async fn assert_is_fenced_and_nothing_is_lost(self) -> String {
+        let Rollback { mut cluster, transfer, roles, .. } = self;
+        for id in [roles.witness, RESTORED] {
             start_with_long_timeouts(cluster.node_mut(id));
         }
         let advice = format!("jangbu node replace {RESTORED} PEER");
         let ended = cluster.node_ended(RESTORED, "the witness remembers a longer log").await;
         ended.assert_gave_up_saying(&["has lost the end of its log", &advice]);
-        assert!(!ended.output.contains("serving"), "the node took part in Raft: {}", ended.output);
 
-        cluster.node_mut(WITNESS).kill();
+        cluster.node_mut(roles.witness).kill();
         cluster.node_mut(RESTORED).start();
         cluster.node_ended(RESTORED, "it was fenced").await.assert_gave_up_saying(&["was fenced", &advice]);
 
-        for id in [INTACT, WITNESS] {
+        for id in [roles.intact, roles.witness] {
             cluster.node_mut(id).start();
         }
-        assert!(is_booked(&cluster, WITNESS, transfer).await);
+        assert!(is_booked(&cluster, roles.witness, transfer).await);
+        ended.output
     }
 }
 
+/// Copies the restored node's directory, and returns the copy's path.
+fn take_disk_snapshot(cluster: &Cluster) -> PathBuf {
+    let disk_snapshot = cluster.node(RESTORED).data.with_extension("snapshot");
+    copy_running_node(cluster.node(RESTORED), &disk_snapshot);
+    disk_snapshot
+}
+
 /// Returns the position of the restored node's log that the witness has stored, or 0 if it has stored none.
-fn remembered_position(cluster: &Cluster) -> u64 {
-    let file = fs::read(cluster.node(WITNESS).data.join("log-positions")).unwrap_or_default();
+fn remembered_position(cluster: &Cluster, witness: u64) -> u64 {
+    let file = fs::read(cluster.node(witness).data.join("log-positions")).unwrap_or_default();
     let Some((json, _checksum)) = file.split_last_chunk::<4>() else { return 0 };
     let stored: Value = serde_json::from_slice(json).expect("the file is replaced atomically");
     stored["peers"][RESTORED.to_string()]["position"].as_u64().unwrap_or(0)
