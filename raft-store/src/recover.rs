@@ -134,8 +134,11 @@ impl Survivor {
         }
 
         let identity = inspector.identity();
-        // Damage in these records must not block a recovery.
-        let inheritance = read_inheritance(&inspector, state.number).unwrap_or_default();
+        // Damage in these records must not block a recovery. A state that was never flushed has no such records.
+        let read =
+            if applied.is_some() { read_inheritance(&inspector, state.number) } else { Ok(Inheritance::default()) };
+        let is_state_damaged = state.is_damaged || read.is_err();
+        let inheritance = read.unwrap_or_default();
         let history = History::new(&state.header, inheritance, entries, log.inspection.committed)?;
         let (Some(history), Some(cluster_id)) = (history, identity.cluster_id) else {
             return Err(refuse("its log is empty: there is nothing to recover".into()).into());
@@ -147,7 +150,7 @@ impl Survivor {
             status,
             history,
             lost_end: log.lost_end,
-            is_state_damaged: state.is_damaged,
+            is_state_damaged,
             was_removed: inspector.directory.was_removed(),
             highest_node_id: state.header.highest_node_id,
             inspector,

@@ -123,7 +123,7 @@ impl RecoveryGuard {
             return Ok(());
         };
         if !accepts_data_loss {
-            let silent = self.old_node_calls.check_silent(self.peers.common.timings.election_max);
+            let silent = self.old_node_calls.check_silent();
             let unreachable = old_nodes::check_unreachable(&self.peers, &recovery);
             tokio::try_join!(unreachable, silent).map_err(old_node_is_running)?;
         }

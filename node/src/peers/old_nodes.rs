@@ -28,6 +28,9 @@ const ASK_LIMIT: Duration = Duration::from_secs(2);
 /// How long a call counts as recent. A running node polls its members every five seconds.
 const RECENT_FOR: Duration = Duration::from_secs(15);
 
+/// How long the survivor listens for further calls. An old leader retries at least twice a second.
+const LISTEN_FOR: Duration = Duration::from_secs(2);
+
 /// The most callers that are remembered. It exceeds the number of voters and learners in any cluster.
 const CALLERS_MAX: usize = 64;
 
@@ -63,14 +66,14 @@ impl OldNodeCalls {
         self.within(RECENT_FOR)
     }
 
-    /// Fails with a description if an old node that has called recently keeps calling. Blocks for `duration` if there
+    /// Fails with a description if an old node that has called recently keeps calling. Blocks for `LISTEN_FOR` if there
     /// is such a node, because the operator may have just stopped it.
-    pub async fn check_silent(&self, duration: Duration) -> Result<(), String> {
+    pub async fn check_silent(&self) -> Result<(), String> {
         if self.recent().is_empty() {
             return Ok(());
         }
-        sleep(duration).await;
-        match self.within(duration).first() {
+        sleep(LISTEN_FOR).await;
+        match self.within(LISTEN_FOR).first() {
             Some(node_id) => Err(format!("node {node_id} of the old cluster is running, and is calling the survivor")),
             None => Ok(()),
         }
