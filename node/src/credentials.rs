@@ -13,7 +13,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use jangbu_jwt::Unverified;
+use jangbu_jwt::{CLOCK_SKEW_S, Unverified};
 use jangbu_proto::{
     cluster::v1::{self, Token},
     identity::{Grant, Identity, Ledgers, Role, Roles},
@@ -159,7 +159,7 @@ impl Credentials {
     }
 
     /// Returns the time at which a JWT must be valid. A jump of the clock that this node ignores may be right, so the
-    /// machine's clock applies to a JWT that was issued after the trusted time.
+    /// machine's clock applies to a JWT that isn't valid yet at the trusted time.
     fn verification_time_s(&self, jwt: &str) -> u64 {
         let machine_s = Duration::from_nanos(self.clock.machine_ns()).as_secs();
         let trusted_s = self.now_s();
@@ -167,7 +167,7 @@ impl Credentials {
             return trusted_s;
         }
         let issued_at_s = Unverified::parse(jwt).ok().and_then(|claimed| claimed.issued_at_s());
-        if issued_at_s.is_some_and(|at_s| at_s > trusted_s) { machine_s } else { trusted_s }
+        if issued_at_s.is_some_and(|at_s| at_s > trusted_s + CLOCK_SKEW_S) { machine_s } else { trusted_s }
     }
 
     fn now_s(&self) -> u64 {

@@ -101,7 +101,11 @@ impl Digests {
 
         self.clock_skew.judge(clock, &offsets, members.len());
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        self.peers.common.log_positions.remember(&polled, &log_positions);
+        // The positions are remembered together, so that they are stored with one write.
+        for (id, node) in &polled {
+            let position = log_positions.get(id).copied().unwrap_or(0);
+            self.peers.common.log_positions.remember(*id, node.incarnation, position);
+        }
         self.disk_space.judge(disks, membership.membership().get_joint_config());
         // So that log time goes on from here if this node becomes leader.
         self.clock_skew.reach(self.state.head().last_timestamp);

@@ -19,7 +19,8 @@
 //! * A caller that asks for a vote or sends entries counts as a voter, because the membership in an old copy may not
 //!   have it yet.
 //! * A position is learned only from a reply at the member's address, never from a call, which a clone could make.
-//! * A position belongs to one cluster and one incarnation.
+//! * A position belongs to one cluster and one incarnation. It is kept even if the node seems to have left the cluster,
+//!   because the membership is empty until Raft has started.
 //!
 //! Not here: the calls (`envelope.rs`), and a leader's own detection of lost entries (`lost_entries.rs`).
 
@@ -31,7 +32,6 @@ use std::{
     },
 };
 
-use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{identity::SideFile, panics::poisoned};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -47,7 +47,7 @@ pub struct LogPositions {
     changed: Notify,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 struct Remembered {
     incarnation: [u8; 16],
     position: u64,
@@ -107,16 +107,10 @@ impl LogPositions {
         }
     }
 
-    /// Remembers the positions that the polled `members` have reported, and forgets all other nodes.
-    pub fn remember(&self, members: &[(u64, NodeInfo)], reported: &BTreeMap<u64, u64>) {
-        let mut positions = BTreeMap::new();
-        for (id, NodeInfo { incarnation, .. }) in members {
-            let position = self.of_peer(*id, incarnation).max(reported.get(id).copied().unwrap_or(0));
-            positions.insert(*id, Remembered { incarnation: *incarnation, position });
-        }
-        let mut peers = self.lock();
-        if *peers != positions {
-            *peers = positions;
+    /// Remembers the position that this incarnation of a peer has reported, unless it has reported a higher one.
+    pub fn remember(&self, node_id: u64, incarnation: [u8; 16], position: u64) {
+        if position > self.of_peer(node_id, &incarnation) {
+            self.lock().insert(node_id, Remembered { incarnation, position });
             self.changed.notify_one();
         }
     }

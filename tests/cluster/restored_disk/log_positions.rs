@@ -181,9 +181,10 @@ impl Rollback {
     /// Checks the fence and the last payment. Returns the restored node's output from the run in which it was fenced.
     async fn assert_is_fenced_and_nothing_is_lost(self) -> String {
         let Rollback { mut cluster, transfer, roles, .. } = self;
-        for id in [roles.witness, RESTORED] {
-            start_with_long_timeouts(cluster.node_mut(id));
-        }
+        // The witness starts first, so it must keep what it remembers while it polls its peers in vain.
+        cluster.node_mut(roles.witness).start();
+        cluster.status(roles.witness).await;
+        start_with_long_timeouts(cluster.node_mut(RESTORED));
         let advice = format!("jangbu node replace {RESTORED} PEER");
         let ended = cluster.node_ended(RESTORED, "the witness remembers a longer log").await;
         ended.assert_gave_up_saying(&["has lost the end of its log", &advice]);

@@ -4,11 +4,7 @@
 
 use clap::Subcommand;
 use jangbu_cluster::{connection::GlobalOptions, nodes};
-use jangbu_program::{
-    failure::{Failure, Kind},
-    operator::Operator,
-    output,
-};
+use jangbu_program::{failure::Failure, operator::Operator, output};
 use jangbu_proto::{
     cluster::v1::{ChangeSuspension, RecoveryConfirmation, ResumeWrites, SuspendWrites, change_suspension::Change},
     token,
@@ -83,7 +79,7 @@ impl Suspend {
         match self {
             Suspend::Writes { except, old_cluster } => {
                 let confirmation =
-                    if except.is_empty() { None } else { Some(confirm(global, &operator, &old_cluster).await?) };
+                    if except.is_empty() { None } else { Some(old_cluster.confirm(global, &operator).await?) };
                 let suspend = SuspendWrites { allowed_writers: except.clone(), pending_recovery: None };
                 apply(global, &operator, Change::SuspendWrites(suspend), confirmation).await?;
                 warn_of_token_ids(&operator, &except).await;
@@ -102,36 +98,12 @@ impl Resume {
         let operator = nodes::reachable(global).await?;
         match self {
             Resume::Writes { old_cluster } => {
-                let confirmation = confirm(global, &operator, &old_cluster).await?;
+                let confirmation = old_cluster.confirm(global, &operator).await?;
                 apply(global, &operator, Change::ResumeWrites(ResumeWrites {}), Some(confirmation)).await
             }
             Resume::Identity { identity } => apply(global, &operator, Change::ResumeIdentity(identity), None).await,
         }
     }
-}
-
-/// Prepares a change that allows writes, which may be the first after a recovery.
-async fn confirm(
-    global: &GlobalOptions,
-    operator: &Operator,
-    old_cluster: &OldClusterOptions,
-) -> Result<RecoveryConfirmation, Failure> {
-    let status = match operator.status().await {
-        // The change is denied too, and its error names the roles that it needs.
-        Err(failure) if failure.kind == Kind::Denied => return old_cluster.confirm(None).await,
-        status => status?,
-    };
-    let Some(recovery) = &status.pending_recovery else { return old_cluster.confirm(None).await };
-    // An operator who can't reach the leader directly must still be able to finish a recovery.
-    if let Ok((_, leader)) = nodes::leader_of(global, operator.clone(), status.clone()).await
-        && leader.pending_recovery.is_none()
-        && leader.suspension.is_some_and(|now| now.writes_suspended && now.allowed_writers.is_empty())
-    {
-        let message = "the leader doesn't know of the pending recovery, so it wouldn't check the old nodes";
-        return Err(Failure::new(Kind::Conflict, message)
-            .advise(format!("upgrade its binary, or run: jangbu leader move {}", recovery.survivor_id)));
-    }
-    old_cluster.confirm(Some(recovery)).await
 }
 
 async fn apply(
