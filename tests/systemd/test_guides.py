@@ -344,10 +344,13 @@ def recover_node_3(site):
 
     edits = f"s/node1.example/node5.example/; s/node2.example/node6.example/; s/{old_id}/{site.cluster_id}/"
     site.services.run(f"sed -i '{edits}; s,backup/main,backup/main-2,' /etc/jangbu-backup/main.env\n{restart_backup}")
+    site.workstation.run(forget_old_backup)
+    # If Prometheus restarts before it has seen a series end, it keeps alerting on that series for five minutes.
+    old_lag = 'job:jangbu_continuous_backup_lag:seconds{location="s3://bank-backup/main"}'
+    wait_for("the end of the old backup's lag", lambda: not site.query(old_lag), pause_s=1)
     files = "/etc/jangbu-{publish/books,tlog/write,fraud}/environment /etc/prometheus/prometheus.yml"
     site.services.run(f"sed -i '{edits}' {files}")
     site.services.run("systemctl restart jangbu-publish@books jangbu-tlog@write jangbu-fraud prometheus")
-    site.workstation.run(forget_old_backup)
     # `resume writes` lists the old backup.
     site.workstation.run(f"export AWS_ENDPOINT={S3_ENDPOINT} AWS_SHARED_CREDENTIALS_FILE=/root/s3-credentials")
     site.workstation.retry(resume)
