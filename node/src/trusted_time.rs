@@ -2,7 +2,7 @@
 //!
 //! The nodes usually share one time source, so a majority of their wall clocks can jump together. Each node therefore
 //! remembers the last time on which a majority agreed, and advances it with the boot clock. While the wall clock is
-//! more than [`JUMP_NS_MAX`] ahead, the node uses the remembered time instead.
+//! more than `JUMP_NS_MAX` ahead, the node uses the remembered time instead.
 //!
 //! Invariants
 //! * A node follows its wall clock until it has a time from a majority or from a peer. Nodes that start together
