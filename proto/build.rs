@@ -22,10 +22,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         .build_server(cfg!(feature = "server"))
         .bytes(".")
         // Decoding copies each transfer, so the fields that few transfers have take only a pointer's space.
+        .boxed(".jangbu.v1.Account.names")
+        .boxed(".jangbu.v1.Transfer.names")
         .boxed(".jangbu.v1.Transfer.leg")
         .boxed(".jangbu.v1.Transfer.limit")
         .boxed(".jangbu.v1.Transfer.original_id")
         .boxed(".jangbu.v1.RecordText.leg")
+        // The control state is comparable. prost derives `Eq` only for messages without lists of messages.
+        .message_attribute(".jangbu.v1.Declaration", "#[derive(Eq)]")
         .extern_path(".jangbu.v1.Uint128", "crate::uint128::Uint128")
         .codec_path("crate::codec::CheckedCodec")
         .compile_fds(all)?;

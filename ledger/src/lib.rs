@@ -52,6 +52,7 @@ mod index;
 mod invalid;
 mod invariants;
 mod journal;
+mod named;
 mod recent;
 mod retired;
 mod rules;

@@ -25,6 +25,7 @@
 
 pub mod audit_chain;
 pub mod batch;
+pub mod chart;
 pub mod cluster_id;
 mod codec;
 #[cfg(test)]
