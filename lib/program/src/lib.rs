@@ -23,13 +23,14 @@
 //! | [`failure`] | errors with advice and an exit code |
 //! | [`text`] | numbers, times and flags as people write them |
 //! | [`time_zone`] | IANA time zones, and their calendar days |
-//! | [`names`] | the file with the names of ledgers, codes and accounts |
+//! | [`charts`] | the declarations of ledgers, and the names of accounts |
 //! | [`posting`] | the two sides of a transfer that has moved money |
 //! | [`clock`] | this machine's time |
 //! | [`progress`] | progress bars |
 
 pub mod atomic_file;
 pub mod backoff;
+pub mod charts;
 pub mod clock;
 pub mod connection;
 pub mod credentials;
@@ -38,7 +39,6 @@ pub mod http_client;
 pub mod interruption;
 pub mod issuer;
 pub mod metrics;
-pub mod names;
 pub mod oidc_provider;
 pub mod operator;
 pub mod output;
