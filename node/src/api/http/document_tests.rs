@@ -97,8 +97,6 @@ const REASONS_WITHOUT_ROUTE: &[&str] = &[
     reason::NO_QUORUM_LEFT,
     reason::GONE_BY,
     reason::HISTORY_DIFFERS,
-    reason::WRONG_VERSION,
-    reason::REFUSED,
     reason::SNAPSHOT_UNUSABLE,
 ];
 
