@@ -31,6 +31,7 @@ CHOICES = {
     "BookedStep.step": ("Step", "Step"),
     "Transaction.state": ("TransactionState", "Transaction"),
     "ChangeEvent.type": ("EventType", "Event"),
+    "AccountKind.type": ("AccountType", "AccountType"),
 }
 
 

@@ -112,7 +112,10 @@ def constants_class(names: Names) -> list[str]:
 
 def record_class(api: Api, record: Record) -> list[str]:
     """Returns a record, and inside it its nested records, its hand-written members and its builder."""
-    body = ["", *indented(TO_JSON.splitlines())]
+    body = []
+    if any(field.is_added for field in record.fields):
+        body += ["", *indented(earlier_constructor(record))]
+    body += ["", *indented(TO_JSON.splitlines())]
     for inner in api.records:
         if OUTER.get(inner.name) == record.name:
             body += ["", *indented(record_class(api, inner))]
@@ -124,9 +127,25 @@ def record_class(api: Api, record: Record) -> list[str]:
     if record.request_fields:
         body += ["", *builder(record)]
 
-    components = [f"{java_type(field.type)} {camel_case(field.name)}" for field in record.fields]
-    lines = record_comment(record) + argument_list(f"public record {record.name}(", components, ") {")
+    lines = record_comment(record) + argument_list(f"public record {record.name}(", parameters(record.fields), ") {")
     return [*lines, *body, "}"]
+
+
+def earlier_constructor(record: Record) -> list[str]:
+    """Returns the constructor that the record had before its added fields, all of which must be objects."""
+    fields = [field for field in record.fields if not field.is_added]
+    added = ", ".join(f"`{camel_case(field.name)}`" for field in record.fields if field.is_added)
+    arguments = ["null" if field.is_added else camel_case(field.name) for field in record.fields]
+    return [
+        *javadoc(f"Leaves out {added}."),
+        *argument_list(f"public {record.name}(", parameters(fields), ") {"),
+        *wrapped(f"this({', '.join(arguments)});", INDENT, INDENT * 3, WIDTH - len(INDENT)),
+        "}",
+    ]
+
+
+def parameters(fields: list[Field]) -> list[str]:
+    return [f"{java_type(field.type)} {camel_case(field.name)}" for field in fields]
 
 
 def record_comment(record: Record) -> list[str]:

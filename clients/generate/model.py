@@ -24,7 +24,7 @@ class Source:
 
     name: str
     #: The schemas of responses. The first is the record itself, and the others add fields that only some calls return.
-    #: Their order of fields is the order of a constructor's arguments, so a new field goes last in its schema.
+    #: Their order of fields is the order of a constructor's arguments, so list a new field in `added`.
     responses: tuple[str, ...]
     #: The schema of the request that creates the record, if there is one.
     request: str | None = None
@@ -32,11 +32,20 @@ class Source:
     required: tuple[str, ...] | None = None
     #: The properties of the responses that aren't part of the record.
     omitted: tuple[str, ...] = ()
+    #: The fields that were added after applications could construct the record. They go last, in this order, and a
+    #: constructor doesn't need them.
+    added: tuple[str, ...] = ()
 
 
 #: The records of the libraries. Each comes after the records that it contains.
 SOURCES = [
-    Source("Account", ("Account",), request="NewAccount", required=("id", "ledger", "code")),
+    Source(
+        "Account",
+        ("Account",),
+        request="NewAccount",
+        required=("id", "ledger", "code"),
+        added=("ledger_name", "name", "kind"),
+    ),
     Source("BalanceAt", ("BalanceAt",), omitted=("read_at",)),
     Source("Hold", ("Pending",)),
     Source("Leg", ("Leg",)),
@@ -46,16 +55,21 @@ SOURCES = [
         request="NewTransfer",
         required=("id",),
         omitted=("transfer", "read_at"),
+        added=("ledger_name", "kind", "debit_account_name", "credit_account_name"),
     ),
     Source("Created", ("Result", "Created"), required=("id", "status"), omitted=("log_index",)),
     Source("ItemAmount", ("ItemAmount",)),
-    Source("StepRefusal", ("StepRefusal",)),
+    Source("StepRefusal", ("StepRefusal",), added=("account_name",)),
     Source("StepResult", ("StepResult",)),
     Source("ItemTotal", ("ItemTotal",)),
     Source("BookedStep", ("BookedStep",)),
     Source("Transaction", ("Transaction",), omitted=("next", "read_at")),
     Source("ChangeEvent", ("ChangeEvent",)),
     Source("Events", ("Events",), omitted=("read_at",)),
+    Source("AccountKind", ("AccountKind",)),
+    Source("TransferKind", ("TransferKind",)),
+    Source("AccountLabel", ("AccountLabel",)),
+    Source("Declaration", ("Declaration",)),
 ]
 
 #: The schemas that together list all statuses.
@@ -130,6 +144,8 @@ class Field:
     is_always_returned: bool
     #: Whether an absent value means something else than 0, in a request or in a response.
     is_nullable: bool
+    #: Whether the field is one of its source's `added` fields.
+    is_added: bool
 
 
 @dataclass(frozen=True)
@@ -213,6 +229,8 @@ def read_record(schemas: Json, source: Source) -> Record:
         for name, field in properties(schemas, schema).items():
             if name not in source.omitted:
                 merged.setdefault(name, field)
+    for name in source.added:
+        merged[name] = merged.pop(name)  # moves the field to the end
 
     fields = []
     for name, field in merged.items():
@@ -229,6 +247,7 @@ def read_record(schemas: Json, source: Source) -> Record:
                 is_required=name in (source.required or response["required"]),
                 is_always_returned=name in response["required"],
                 is_nullable=name not in response["required"] or name in ever_required(request),
+                is_added=name in source.added,
             )
         )
     return Record(source.name, response["description"], fields, read_flags(schemas, merged), read_flags(schemas, sent))
@@ -310,6 +329,6 @@ def check_types_agree(records: list[Record]) -> None:
     first_types: dict[str, Type] = {}
     for record in records:
         for field in record.fields:
-            own_type = replace(field.type, choices=(), record="", bits=0)
+            own_type = replace(field.type, choices=(), record="", bits=0, bytes_max=None)
             if first_types.setdefault(field.name, own_type) != own_type:
                 sys.exit(f"{record.name}.{field.name} has a different type in an earlier record: rename the field")

@@ -66,6 +66,12 @@ type Account struct {
 	Author string `json:"author,omitzero"`
 	// When the account was created, in nanoseconds since 1970. A request can set it only with the `imported` flag.
 	Timestamp Timestamp `json:"timestamp,omitzero"`
+	// The name of the ledger. It is present only if the ledger is declared.
+	LedgerName string `json:"ledger_name,omitzero"`
+	// The name of the account, such as `wallet:alice`, if it has one.
+	Name string `json:"name,omitzero"`
+	// The kind of account that the ledger declares for `code`, if any.
+	Kind string `json:"kind,omitzero"`
 }
 
 // BalanceAt is an account's posted totals as of a given time.
@@ -227,6 +233,14 @@ type Transfer struct {
 	Refunds []Transfer `json:"refunds,omitzero"`
 	// The account's balance immediately after the transfer. It is present only in an account statement.
 	BalanceAfter *Balance `json:"balance_after,omitzero"`
+	// The name of the ledger. It is present only if the ledger is declared.
+	LedgerName string `json:"ledger_name,omitzero"`
+	// The kind of transfer that the ledger declares for `code`, if any.
+	Kind string `json:"kind,omitzero"`
+	// The name of the debit account, if it has one.
+	DebitAccountName string `json:"debit_account_name,omitzero"`
+	// The name of the credit account, if it has one.
+	CreditAccountName string `json:"credit_account_name,omitzero"`
 }
 
 // Created is the result for one account or transfer.
@@ -275,6 +289,8 @@ type StepRefusal struct {
 	Before *Balance `json:"before,omitzero"`
 	// The value that the account would have reached when the step was refused.
 	After *Balance `json:"after,omitzero"`
+	// The name of the account `account_id`, if it has one.
+	AccountName string `json:"account_name,omitzero"`
 }
 
 // StepResult is the result of one transaction step.
@@ -367,4 +383,67 @@ type Events struct {
 	Cursor Cursor `json:"cursor,omitzero"`
 	// Whether the node has more events to scan. If false, the consumer has caught up.
 	HasMore bool `json:"has_more,omitzero"`
+}
+
+// AccountKind is a kind of account in a declared ledger, such as `wallet`.
+type AccountKind struct {
+	// The name of the kind.
+	Name string `json:"name,omitzero"`
+	// The code of the kind's accounts.
+	Code uint16 `json:"code,omitzero"`
+	// The accounting type: `asset`, `liability`, `equity`, `revenue` or `expense`.
+	Type AccountType `json:"type,omitzero"`
+	// The parts of a name's key, separated by colons. Each is `text` or `uuid`. It is empty if the kind has a single
+	// account.
+	Key string `json:"key,omitzero"`
+	// Whether a liability, revenue or equity account may be overdrawn.
+	Unlimited bool `json:"unlimited,omitzero"`
+	// Whether the accounts must be opened explicitly, because a step doesn't open them.
+	MustExist bool `json:"must_exist,omitzero"`
+	// Whether the kind only describes numeric accounts, and can't be used in a name.
+	Numeric bool `json:"numeric,omitzero"`
+	// Free text that describes the kind. It may be empty.
+	Label string `json:"label,omitzero"`
+}
+
+// TransferKind is a kind of transfer in a declared ledger, such as `fee`.
+type TransferKind struct {
+	// The name of the kind.
+	Name string `json:"name,omitzero"`
+	// The code of the kind's transfers.
+	Code uint16 `json:"code,omitzero"`
+	// Free text that describes the kind. It may be empty.
+	Label string `json:"label,omitzero"`
+}
+
+// AccountLabel is free text that describes one account.
+type AccountLabel struct {
+	// The id of the account.
+	AccountID ID `json:"account_id,omitzero"`
+	// The description of the account.
+	Text string `json:"text,omitzero"`
+}
+
+// Declaration is the name, currency and chart of accounts of a ledger.
+type Declaration struct {
+	// The name of the ledger.
+	Name string `json:"name,omitzero"`
+	// The number of the ledger.
+	Number uint32 `json:"number,omitzero"`
+	// The unit that the ledger counts, such as `EUR` or `points`.
+	Currency string `json:"currency,omitzero"`
+	// The number of digits after the decimal point. The API always counts minor units.
+	Decimals int `json:"decimals,omitzero"`
+	// The IANA time zone of the ledger's days. It is empty if the ledger has none.
+	TimeZone string `json:"time_zone,omitzero"`
+	// The kinds of account.
+	Accounts []AccountKind `json:"accounts,omitzero"`
+	// The kinds of transfer, which always include `payment`.
+	Transfers []TransferKind `json:"transfers,omitzero"`
+	// The descriptions of individual accounts.
+	Labels []AccountLabel `json:"labels,omitzero"`
+	// Free text that describes the ledger. It may be empty.
+	Label string `json:"label,omitzero"`
+	// The number of times that the ledger was declared or changed.
+	Revision uint64 `json:"revision,omitzero,string"`
 }

@@ -86,6 +86,17 @@ const (
 	EventTwoPhaseExpired EventType = "two_phase_expired"
 )
 
+// AccountType is a value of the Type field, as used in [AccountKind].
+type AccountType string
+
+const (
+	AccountTypeAsset     AccountType = "asset"
+	AccountTypeLiability AccountType = "liability"
+	AccountTypeEquity    AccountType = "equity"
+	AccountTypeRevenue   AccountType = "revenue"
+	AccountTypeExpense   AccountType = "expense"
+)
+
 // Reason is one of the error reasons, excluding refusals by the ledger. Future versions may add reasons.
 type Reason string
 
@@ -113,6 +124,8 @@ const (
 	ReasonIdentityRevoked  Reason = "IDENTITY_REVOKED"
 	ReasonRoleMissing      Reason = "ROLE_MISSING"
 	ReasonLedgerNotGranted Reason = "LEDGER_NOT_GRANTED"
+	ReasonWrongVersion     Reason = "WRONG_VERSION"
+	ReasonRefused          Reason = "REFUSED"
 	ReasonInternal         Reason = "INTERNAL"
 )
 

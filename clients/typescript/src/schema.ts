@@ -92,6 +92,7 @@ export const BIGINT_FIELDS = [
   "original_id",
   "pending_id",
   "refunded",
+  "revision",
   "timestamp",
   "user_data_128",
   "user_data_64",
@@ -213,6 +214,8 @@ export const Reason = {
   IDENTITY_REVOKED: "IDENTITY_REVOKED",
   ROLE_MISSING: "ROLE_MISSING",
   LEDGER_NOT_GRANTED: "LEDGER_NOT_GRANTED",
+  WRONG_VERSION: "WRONG_VERSION",
+  REFUSED: "REFUSED",
   INTERNAL: "INTERNAL",
 };
 

@@ -86,6 +86,12 @@ export interface Account {
   author?: string;
   /** When the account was created, in nanoseconds since 1970. A request can set it only with the `imported` flag. */
   timestamp: bigint;
+  /** The name of the ledger. It is present only if the ledger is declared. */
+  ledgerName?: string;
+  /** The name of the account, such as `wallet:alice`, if it has one. */
+  name?: string;
+  /** The kind of account that the ledger declares for `code`, if any. */
+  kind?: string;
 }
 
 /** An account's posted totals as of a given time. */
@@ -299,6 +305,14 @@ export interface Transfer {
   refunds?: Transfer[];
   /** The account's balance immediately after the transfer. It is present only in an account statement. */
   balanceAfter?: bigint;
+  /** The name of the ledger. It is present only if the ledger is declared. */
+  ledgerName?: string;
+  /** The kind of transfer that the ledger declares for `code`, if any. */
+  kind?: string;
+  /** The name of the debit account, if it has one. */
+  debitAccountName?: string;
+  /** The name of the credit account, if it has one. */
+  creditAccountName?: string;
 }
 
 /** The result for one account or transfer. */
@@ -354,6 +368,8 @@ export interface StepRefusal {
   before?: bigint;
   /** The value that the account would have reached when the step was refused. */
   after?: bigint;
+  /** The name of the account `account_id`, if it has one. */
+  accountName?: string;
 }
 
 /** The result of one transaction step. */
@@ -453,4 +469,69 @@ export interface Events {
   cursor: string;
   /** Whether the node has more events to scan. If false, the consumer has caught up. */
   hasMore: boolean;
+}
+
+/** A kind of account in a declared ledger, such as `wallet`. */
+export interface AccountKind {
+  /** The name of the kind. */
+  name: string;
+  /** The code of the kind's accounts. */
+  code: number;
+  /** The accounting type: `asset`, `liability`, `equity`, `revenue` or `expense`. */
+  type: "asset" | "liability" | "equity" | "revenue" | "expense";
+  /**
+   * The parts of a name's key, separated by colons. Each is `text` or `uuid`. It is empty if the kind has a single
+   * account.
+   */
+  key: string;
+  /** Whether a liability, revenue or equity account may be overdrawn. */
+  unlimited: boolean;
+  /** Whether the accounts must be opened explicitly, because a step doesn't open them. */
+  mustExist: boolean;
+  /** Whether the kind only describes numeric accounts, and can't be used in a name. */
+  numeric: boolean;
+  /** Free text that describes the kind. It may be empty. */
+  label: string;
+}
+
+/** A kind of transfer in a declared ledger, such as `fee`. */
+export interface TransferKind {
+  /** The name of the kind. */
+  name: string;
+  /** The code of the kind's transfers. */
+  code: number;
+  /** Free text that describes the kind. It may be empty. */
+  label: string;
+}
+
+/** Free text that describes one account. */
+export interface AccountLabel {
+  /** The id of the account. */
+  accountId: bigint;
+  /** The description of the account. */
+  text: string;
+}
+
+/** The name, currency and chart of accounts of a ledger. */
+export interface Declaration {
+  /** The name of the ledger. */
+  name: string;
+  /** The number of the ledger. */
+  number: number;
+  /** The unit that the ledger counts, such as `EUR` or `points`. */
+  currency: string;
+  /** The number of digits after the decimal point. The API always counts minor units. */
+  decimals: number;
+  /** The IANA time zone of the ledger's days. It is empty if the ledger has none. */
+  timeZone: string;
+  /** The kinds of account. */
+  accounts: AccountKind[];
+  /** The kinds of transfer, which always include `payment`. */
+  transfers: TransferKind[];
+  /** The descriptions of individual accounts. */
+  labels: AccountLabel[];
+  /** Free text that describes the ledger. It may be empty. */
+  label: string;
+  /** The number of times that the ledger was declared or changed. */
+  revision: bigint;
 }

@@ -50,6 +50,12 @@ class Account(_codec.Record):
     author: str | None = None
     #: When the account was created, in nanoseconds since 1970. A request can set it only with the `imported` flag.
     timestamp: int = 0
+    #: The name of the ledger. It is present only if the ledger is declared.
+    ledger_name: str | None = None
+    #: The name of the account, such as `wallet:alice`, if it has one.
+    name: str | None = None
+    #: The kind of account that the ledger declares for `code`, if any.
+    kind: str | None = None
 
     _SET_BY_LEDGER = (
         "debits_pending",
@@ -59,6 +65,9 @@ class Account(_codec.Record):
         "balance",
         "limit",
         "author",
+        "ledger_name",
+        "name",
+        "kind",
     )
     _FLAGS = (
         "linked",
@@ -87,6 +96,9 @@ class Account(_codec.Record):
         "limit": int,
         "author": str,
         "timestamp": int,
+        "ledger_name": str,
+        "name": str,
+        "kind": str,
     }
 
 
@@ -233,6 +245,14 @@ class Transfer(_codec.TransferBase):
     refunds: Sequence[Transfer] = ()
     #: The account's balance immediately after the transfer. It is present only in an account statement.
     balance_after: int | None = None
+    #: The name of the ledger. It is present only if the ledger is declared.
+    ledger_name: str | None = None
+    #: The kind of transfer that the ledger declares for `code`, if any.
+    kind: str | None = None
+    #: The name of the debit account, if it has one.
+    debit_account_name: str | None = None
+    #: The name of the credit account, if it has one.
+    credit_account_name: str | None = None
 
     _SET_BY_LEDGER = (
         "leg",
@@ -240,6 +260,10 @@ class Transfer(_codec.TransferBase):
         "refunded",
         "refunds",
         "balance_after",
+        "ledger_name",
+        "kind",
+        "debit_account_name",
+        "credit_account_name",
     )
     _FLAGS = (
         "linked",
@@ -283,6 +307,10 @@ class Transfer(_codec.TransferBase):
         "refunded": int,
         "refunds": lambda values: tuple(map(Transfer.from_json, values)),
         "balance_after": int,
+        "ledger_name": str,
+        "kind": str,
+        "debit_account_name": str,
+        "credit_account_name": str,
     }
 
 
@@ -350,6 +378,8 @@ class StepRefusal(_codec.Record):
     before: int | None = None
     #: The value that the account would have reached when the step was refused.
     after: int | None = None
+    #: The name of the account `account_id`, if it has one.
+    account_name: str | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
         "cause": str,
@@ -363,6 +393,7 @@ class StepRefusal(_codec.Record):
         "limit": int,
         "before": int,
         "after": int,
+        "account_name": str,
     }
 
 
@@ -517,4 +548,110 @@ class Events(_codec.Record):
         "events": lambda values: tuple(map(ChangeEvent.from_json, values)),
         "cursor": _codec.decode_cursor,
         "has_more": bool,
+    }
+
+
+@dataclass(frozen=True)
+class AccountKind(_codec.Record):
+    """A kind of account in a declared ledger, such as `wallet`."""
+
+    #: The name of the kind.
+    name: str
+    #: The code of the kind's accounts.
+    code: int
+    #: The accounting type: `asset`, `liability`, `equity`, `revenue` or `expense`.
+    type: str
+    #: The parts of a name's key, separated by colons. Each is `text` or `uuid`. It is empty if the kind has a single
+    #: account.
+    key: str
+    #: Whether a liability, revenue or equity account may be overdrawn.
+    unlimited: bool
+    #: Whether the accounts must be opened explicitly, because a step doesn't open them.
+    must_exist: bool
+    #: Whether the kind only describes numeric accounts, and can't be used in a name.
+    numeric: bool
+    #: Free text that describes the kind. It may be empty.
+    label: str
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "name": str,
+        "code": int,
+        "type": str,
+        "key": str,
+        "unlimited": bool,
+        "must_exist": bool,
+        "numeric": bool,
+        "label": str,
+    }
+
+
+@dataclass(frozen=True)
+class TransferKind(_codec.Record):
+    """A kind of transfer in a declared ledger, such as `fee`."""
+
+    #: The name of the kind.
+    name: str
+    #: The code of the kind's transfers.
+    code: int
+    #: Free text that describes the kind. It may be empty.
+    label: str
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "name": str,
+        "code": int,
+        "label": str,
+    }
+
+
+@dataclass(frozen=True)
+class AccountLabel(_codec.Record):
+    """Free text that describes one account."""
+
+    #: The id of the account.
+    account_id: int
+    #: The description of the account.
+    text: str
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "account_id": int,
+        "text": str,
+    }
+
+
+@dataclass(frozen=True)
+class Declaration(_codec.Record):
+    """The name, currency and chart of accounts of a ledger."""
+
+    #: The name of the ledger.
+    name: str
+    #: The number of the ledger.
+    number: int
+    #: The unit that the ledger counts, such as `EUR` or `points`.
+    currency: str
+    #: The number of digits after the decimal point. The API always counts minor units.
+    decimals: int
+    #: The IANA time zone of the ledger's days. It is empty if the ledger has none.
+    time_zone: str
+    #: The kinds of account.
+    accounts: Sequence[AccountKind]
+    #: The kinds of transfer, which always include `payment`.
+    transfers: Sequence[TransferKind]
+    #: The descriptions of individual accounts.
+    labels: Sequence[AccountLabel]
+    #: Free text that describes the ledger. It may be empty.
+    label: str
+    #: The number of times that the ledger was declared or changed.
+    revision: int
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "name": str,
+        "number": int,
+        "currency": str,
+        "decimals": int,
+        "time_zone": str,
+        "accounts": lambda values: tuple(map(AccountKind.from_json, values)),
+        "transfers": lambda values: tuple(map(TransferKind.from_json, values)),
+        "labels": lambda values: tuple(map(AccountLabel.from_json, values)),
+        "label": str,
+        "revision": int,
     }

@@ -51,6 +51,7 @@ DECIMAL_FIELDS = {
     "original_id",
     "pending_id",
     "refunded",
+    "revision",
     "timestamp",
     "user_data_128",
     "user_data_64",
@@ -137,6 +138,8 @@ class Reason:
     IDENTITY_REVOKED = "IDENTITY_REVOKED"
     ROLE_MISSING = "ROLE_MISSING"
     LEDGER_NOT_GRANTED = "LEDGER_NOT_GRANTED"
+    WRONG_VERSION = "WRONG_VERSION"
+    REFUSED = "REFUSED"
     INTERNAL = "INTERNAL"
 
 

@@ -32,6 +32,9 @@ import java.util.Map;
  *     change events.
  * @param timestamp When the account was created, in nanoseconds since 1970. A request can set it only with the
  *     {@code imported} flag.
+ * @param ledgerName The name of the ledger. It is present only if the ledger is declared.
+ * @param name The name of the account, such as {@code wallet:alice}, if it has one.
+ * @param kind The kind of account that the ledger declares for {@code code}, if any.
  */
 public record Account(
         BigInteger id,
@@ -50,7 +53,33 @@ public record Account(
         BigInteger balance,
         BigInteger limit,
         String author,
-        long timestamp) {
+        long timestamp,
+        String ledgerName,
+        String name,
+        String kind) {
+
+    /** Leaves out {@code ledgerName}, {@code name}, {@code kind}. */
+    public Account(
+            BigInteger id,
+            long ledger,
+            int code,
+            List<String> flags,
+            BigInteger userData128,
+            BigInteger userData64,
+            long userData32,
+            String reference,
+            String memo,
+            BigInteger debitsPending,
+            BigInteger debitsPosted,
+            BigInteger creditsPending,
+            BigInteger creditsPosted,
+            BigInteger balance,
+            BigInteger limit,
+            String author,
+            long timestamp) {
+        this(id, ledger, code, flags, userData128, userData64, userData32, reference, memo, debitsPending, debitsPosted,
+                creditsPending, creditsPosted, balance, limit, author, timestamp, null, null, null);
+    }
 
     /**
      * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal

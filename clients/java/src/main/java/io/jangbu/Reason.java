@@ -26,6 +26,8 @@ final class Reason {
     static final String IDENTITY_REVOKED = "IDENTITY_REVOKED";
     static final String ROLE_MISSING = "ROLE_MISSING";
     static final String LEDGER_NOT_GRANTED = "LEDGER_NOT_GRANTED";
+    static final String WRONG_VERSION = "WRONG_VERSION";
+    static final String REFUSED = "REFUSED";
     static final String INTERNAL = "INTERNAL";
 
     private Reason() {}

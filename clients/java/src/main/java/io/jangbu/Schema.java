@@ -15,13 +15,20 @@ final class Schema {
                     "credits_posted",
                     "balance",
                     "limit",
-                    "author")),
+                    "author",
+                    "ledger_name",
+                    "name",
+                    "kind")),
             Map.entry(Transfer.class, List.of(
                     "leg",
                     "pending",
                     "refunded",
                     "refunds",
-                    "balance_after")));
+                    "balance_after",
+                    "ledger_name",
+                    "kind",
+                    "debit_account_name",
+                    "credit_account_name")));
 
     /** The flags of each record. */
     static final Map<Class<?>, List<String>> FLAGS = Map.ofEntries(

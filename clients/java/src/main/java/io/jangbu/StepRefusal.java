@@ -23,6 +23,7 @@ import java.util.Map;
  * @param before The value that the limit applies to, such as the account's available balance, before the step or
  *     its group.
  * @param after The value that the account would have reached when the step was refused.
+ * @param accountName The name of the account {@code account_id}, if it has one.
  */
 public record StepRefusal(
         String cause,
@@ -35,7 +36,24 @@ public record StepRefusal(
         int stepIndex,
         BigInteger limit,
         BigInteger before,
-        BigInteger after) {
+        BigInteger after,
+        String accountName) {
+
+    /** Leaves out {@code accountName}. */
+    public StepRefusal(
+            String cause,
+            String message,
+            long timestamp,
+            int attempt,
+            int nextAttempt,
+            String item,
+            BigInteger accountId,
+            int stepIndex,
+            BigInteger limit,
+            BigInteger before,
+            BigInteger after) {
+        this(cause, message, timestamp, attempt, nextAttempt, item, accountId, stepIndex, limit, before, after, null);
+    }
 
     /**
      * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal

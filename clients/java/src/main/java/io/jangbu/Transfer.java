@@ -53,6 +53,10 @@ import java.util.Map;
  * @param refunds The 100 most recent refunds, newest first. They are returned together with {@code refunded}.
  * @param balanceAfter The account's balance immediately after the transfer. It is present only in an account
  *     statement.
+ * @param ledgerName The name of the ledger. It is present only if the ledger is declared.
+ * @param kind The kind of transfer that the ledger declares for {@code code}, if any.
+ * @param debitAccountName The name of the debit account, if it has one.
+ * @param creditAccountName The name of the credit account, if it has one.
  */
 public record Transfer(
         BigInteger id,
@@ -78,7 +82,42 @@ public record Transfer(
         Hold pending,
         BigInteger refunded,
         List<Transfer> refunds,
-        BigInteger balanceAfter) {
+        BigInteger balanceAfter,
+        String ledgerName,
+        String kind,
+        String debitAccountName,
+        String creditAccountName) {
+
+    /** Leaves out {@code ledgerName}, {@code kind}, {@code debitAccountName}, {@code creditAccountName}. */
+    public Transfer(
+            BigInteger id,
+            BigInteger debitAccountId,
+            BigInteger creditAccountId,
+            BigInteger amount,
+            long ledger,
+            int code,
+            List<String> flags,
+            BigInteger pendingId,
+            long timeout,
+            BigInteger userData128,
+            BigInteger userData64,
+            long userData32,
+            String reference,
+            String memo,
+            long timestamp,
+            BigInteger originalId,
+            BigInteger limit,
+            long closedUntil,
+            long effectiveAt,
+            Leg leg,
+            Hold pending,
+            BigInteger refunded,
+            List<Transfer> refunds,
+            BigInteger balanceAfter) {
+        this(id, debitAccountId, creditAccountId, amount, ledger, code, flags, pendingId, timeout, userData128,
+                userData64, userData32, reference, memo, timestamp, originalId, limit, closedUntil, effectiveAt, leg,
+                pending, refunded, refunds, balanceAfter, null, null, null, null);
+    }
 
     /**
      * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
