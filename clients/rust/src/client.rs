@@ -3,6 +3,7 @@
 mod batching;
 mod event_stream;
 mod histories;
+mod ledgers;
 mod pages;
 mod step_queues;
 mod steps;
@@ -45,6 +46,7 @@ use batching::Batcher;
 pub use event_stream::{EventStream, has_gaps};
 pub use pages::Pages;
 use step_queues::StepQueues;
+pub(crate) use steps::OutgoingStep;
 
 /// The client's settings, including its transport, clock and source of randomness.
 #[derive(Clone)]
@@ -162,7 +164,8 @@ struct Shared {
     /// The batcher for calls that only post or void pending transfers. Nodes admit these calls first.
     posts_and_voids: Arc<Batcher<Transfer>>,
     other_transfers: Arc<Batcher<Transfer>>,
-    steps: StepQueues,
+    steps: StepQueues<crate::Step>,
+    named_steps: StepQueues<crate::named::Step>,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
     histories: Arc<Batcher<AccountFilter>>,
@@ -229,6 +232,7 @@ impl Client {
             posts_and_voids: Batcher::new(Kind::PostOrVoid, batches_max),
             other_transfers: Batcher::new(Kind::Write, batches_max),
             steps: StepQueues::new(batches_max),
+            named_steps: StepQueues::new(batches_max),
             lookups: Batcher::new(Kind::Read, batches_max),
             stale_lookups: Batcher::new(Kind::StaleRead, batches_max),
             histories: Batcher::new(Kind::Read, batches_max),

@@ -552,6 +552,24 @@ impl Ledger for Node {
         Err(Status::unimplemented("the tests with real nodes read transactions"))
     }
 
+    async fn list_ledgers(&self, _: Request<v1::ListLedgersRequest>) -> Result<Response<v1::ListLedgersReply>, Status> {
+        Err(Status::unimplemented("this is the response of an older node"))
+    }
+
+    async fn get_named_account(
+        &self,
+        _: Request<v1::GetNamedAccountRequest>,
+    ) -> Result<Response<v1::GetNamedAccountReply>, Status> {
+        Err(Status::unimplemented("the tests with real nodes use names"))
+    }
+
+    async fn open_named_account(
+        &self,
+        _: Request<v1::OpenNamedAccountRequest>,
+    ) -> Result<Response<v1::OpenNamedAccountReply>, Status> {
+        Err(Status::unimplemented("the tests with real nodes use names"))
+    }
+
     async fn lookup_accounts(
         &self,
         request: Request<v1::LookupAccountsRequest>,

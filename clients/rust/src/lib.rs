@@ -10,6 +10,7 @@
 //! | | |
 //! |---|---|
 //! | [`Client`] | the ledger operations, with automatic failover and batching of concurrent calls |
+//! | [`NamedLedger`] | books transactions in a declared ledger, between accounts with [names](named) |
 //! | [`Transactions`] | pays, holds, captures, voids and refunds a whole order under the application's own id |
 //! | [`Steps`] | builds steps, which [`Client::together`] books atomically as a group |
 //! | [`Pages`] | all results of a query, as a stream of pages |
@@ -43,8 +44,10 @@ mod environment;
 mod error;
 #[cfg(test)]
 mod fake;
+mod from_env;
 mod headers;
 mod id_generator;
+pub mod named;
 mod observer;
 mod page;
 mod read_endpoints;
@@ -74,13 +77,14 @@ pub use jangbu_proto::{
     cluster_id::ClusterId,
     convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal, TransferDetails},
     explain_refusal,
-    jangbu::v1::{AppliedAt, ReadAt},
+    jangbu::v1::{AccountKind, AccountType, AppliedAt, Declaration, ReadAt, TransferKind},
     reason,
 };
 pub use jangbu_transport::{
     CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, TokenSource,
     Transport,
 };
+pub use named::NamedLedger;
 pub use observer::{AttemptHook, AttemptOutcome, AttemptReport};
 pub use page::{Page, Timestamped};
 pub use retry_timer::RetryTimer;

@@ -17,8 +17,9 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{Malformed, explain_result};
 
+pub(crate) use self::group::check_group;
 pub use self::{group::GroupError, steps::Steps};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, named::LedgerRef};
 
 /// A handle for the transactions in one ledger. It is cheap to clone, and inherits the settings of the client that
 /// created it.
@@ -109,6 +110,31 @@ impl Client {
     pub fn transactions(&self, ledger: u32) -> Transactions {
         Transactions { client: self.clone(), steps: Steps::new(ledger) }
     }
+
+    /// Reads all pages of a transaction.
+    pub(crate) async fn get_whole_transaction(
+        &self,
+        ledger: &LedgerRef,
+        transaction_id: &str,
+    ) -> Result<Option<Transaction>, ClientError> {
+        let transaction_id = parse_name("transaction_id", transaction_id)?;
+        let mut steps = Vec::new();
+        let mut cursor = None;
+        loop {
+            let lookup = self.get_transaction_page(ledger, &transaction_id, cursor).await?.value;
+            let page = match lookup.value {
+                TransactionLookup::Found(page) => page,
+                _ if cursor.is_none() => return Ok(None),
+                _ => return Err(ClientError::unavailable("the transaction was not found when reading a later page")),
+            };
+            steps.extend(page.steps);
+            cursor = page.next;
+            if cursor.is_none() {
+                // A refund may be booked between two pages. Only the sums of the last page cover all the steps.
+                return Ok(Some(Transaction { state: page.state, items: page.items, steps, next: None }));
+            }
+        }
+    }
 }
 
 impl Transactions {
@@ -151,22 +177,7 @@ impl Transactions {
     /// Returns a transaction with all its steps, or `None` if it hasn't been paid, held or voided. Each page of steps
     /// requires one call to the cluster.
     pub async fn get(&self, transaction_id: &str) -> Result<Option<Transaction>, ClientError> {
-        let transaction_id = parse_name("transaction_id", transaction_id)?;
-        let mut steps = Vec::new();
-        let mut cursor = None;
-        loop {
-            let page = match self.client.get_transaction(self.steps.ledger, &transaction_id, cursor).await?.value {
-                TransactionLookup::Found(page) => page,
-                _ if cursor.is_none() => return Ok(None),
-                _ => return Err(ClientError::unavailable("the transaction was not found when reading a later page")),
-            };
-            steps.extend(page.steps);
-            cursor = page.next;
-            if cursor.is_none() {
-                // A refund may be booked between two pages. Only the sums of the last page cover all the steps.
-                return Ok(Some(Transaction { state: page.state, items: page.items, steps, next: None }));
-            }
-        }
+        self.client.get_whole_transaction(&LedgerRef::Number(self.steps.ledger), transaction_id).await
     }
 
     /// Returns the latest stored refusal of a transaction's payment or hold. Returns `None` if there is none, or if the
@@ -263,6 +274,17 @@ impl StepError {
         Some(StepError::refusal_in(result))
     }
 
+    /// Returns the error's message, in which the account that caused a refusal has this name.
+    pub(crate) fn describe(&self, account_name: Option<&str>) -> String {
+        let message = self.to_string();
+        if let StepError::Refused { refusal: Some(refusal), .. } = self
+            && let (Some(id), Some(name)) = (refusal.account_id, account_name)
+        {
+            return message.replacen(&format!("account {id}"), &format!("account {name}"), 1);
+        }
+        message
+    }
+
     fn refusal_in(result: &StepResult) -> StepError {
         let refusal = result.refusal.as_ref();
         StepError::Refused {
@@ -288,7 +310,7 @@ fn describe_refusal(status: StepStatus, refusal: Option<&StepRefusal>) -> String
     }
 }
 
-fn parse_name(field: &str, name: &str) -> Result<Name, ClientError> {
+pub(crate) fn parse_name(field: &str, name: &str) -> Result<Name, ClientError> {
     Name::new(name).map_err(|reason| ClientError::InvalidRequest(Malformed::new(field, reason)))
 }
 

@@ -35,19 +35,20 @@ use std::{
     time::Duration,
 };
 
-use jangbu_ledger::{
-    Account, AccountId, CreateTransferStatus, LEGS_MAX, STEPS_MAX, Step, StepResult, Transfer, TransferFlags,
-};
-use jangbu_proto::{batch::EVENTS_MAX, phrases, reason};
+use jangbu_ledger::{Account, AccountId, CreateTransferStatus, LEGS_MAX, STEPS_MAX, Transfer, TransferFlags};
+use jangbu_proto::{batch::EVENTS_MAX, phrases};
 use tokio::{
     sync::{Semaphore, oneshot},
     task::yield_now,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{is_all_at_limit, steps::Class};
+use super::{
+    is_all_at_limit,
+    steps::{AppliedSteps, Class, OutgoingStep, limit_of},
+};
 use crate::{
-    AppliedAt, Client, ClientError, Created, Read,
+    Client, ClientError, Created, Read,
     attempts::Kind,
     retry::{Reply, overloaded},
 };
@@ -170,8 +171,8 @@ impl Item for Transfer {
     }
 }
 
-impl Item for Step {
-    type Reply = Reply<(AppliedAt, Vec<StepResult>)>;
+impl<S: OutgoingStep> Item for S {
+    type Reply = Reply<AppliedSteps>;
 
     const CALLS_MAX: usize = STEPS_MAX;
     const ITEMS_MAX: usize = STEPS_MAX;
@@ -181,7 +182,7 @@ impl Item for Step {
     }
 
     fn can_be_batched(steps: &[Self]) -> bool {
-        let groups_count = steps.iter().filter(|step| !step.linked).count();
+        let groups_count = steps.iter().filter(|step| !step.is_linked()).count();
         groups_count == 1 && Class::of(steps) != Class::EndsHoldWithRefund
     }
 
@@ -199,14 +200,14 @@ impl Item for Step {
         // The rest of the batch ends earlier by the nanoseconds that these steps take. A step that a limit has refused
         // isn't in the log, and takes none.
         let (_, own_results) = &value;
-        let admitted = own_results.iter().filter(|result| reason::of_not_admitted(result.status.code()).is_none());
+        let admitted = own_results.iter().filter(|result| limit_of(result).is_none());
         at.timestamp = at.timestamp.saturating_sub((admitted.count() * LEGS_MAX) as u64);
         Reply { value, in_doubt: reply.in_doubt }
     }
 
     fn is_at_limit(reply: &Self::Reply) -> bool {
         let (_, results) = &reply.value;
-        !reply.in_doubt && results.iter().all(|result| reason::of_not_admitted(result.status.code()).is_some())
+        !reply.in_doubt && results.iter().all(|result| limit_of(result).is_some())
     }
 }
 

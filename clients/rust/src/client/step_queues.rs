@@ -22,29 +22,28 @@ use std::{
     time::Duration,
 };
 
-use jangbu_ledger::Step;
 use tokio::time::Instant;
 
 use super::{
     batching::{Batcher, LATE, Role},
-    steps::{AppliedSteps, Class, check_admitted},
+    steps::{AppliedSteps, Class, OutgoingStep, check_admitted},
 };
 use crate::{Client, ClientError, RetryTimer, attempts::Kind};
 
 /// The shortest time for which the queues separate. An overload renews it, and a single stall costs little throughput.
 const SEPARATION_MIN: Duration = Duration::from_millis(500);
 
-/// The queues for the steps of one client.
-pub(super) struct StepQueues {
-    shared: Arc<Batcher<Step>>,
-    ends_hold: Arc<Batcher<Step>>,
-    ends_hold_with_new_work: Arc<Batcher<Step>>,
-    refunds: Arc<Batcher<Step>>,
+/// The queues for the numeric steps of one client, or for its named steps.
+pub(super) struct StepQueues<S: OutgoingStep> {
+    shared: Arc<Batcher<S>>,
+    ends_hold: Arc<Batcher<S>>,
+    ends_hold_with_new_work: Arc<Batcher<S>>,
+    refunds: Arc<Batcher<S>>,
     /// Until when captures and voids stay out of the shared queue.
     separate_until: Mutex<Option<Instant>>,
 }
 
-impl StepQueues {
+impl<S: OutgoingStep> StepQueues<S> {
     pub(super) fn new(batches_max: u32) -> Self {
         Self {
             shared: Batcher::new(Kind::Write, batches_max),
@@ -59,12 +58,12 @@ impl StepQueues {
     pub(super) async fn call(
         &self,
         client: &Client,
-        steps: &[Step],
+        steps: &[S],
         timer: &RetryTimer,
     ) -> Result<AppliedSteps, ClientError> {
         let class = Class::of(steps);
         let own_queue = self.queue_of(class);
-        if class == Class::Refund || !Batcher::<Step>::accepts(client, steps) {
+        if class == Class::Refund || !Batcher::<S>::accepts(client, steps) {
             let reply = own_queue.call(client, steps).await?;
             return check_admitted(reply, timer);
         }
@@ -98,7 +97,7 @@ impl StepQueues {
         }
     }
 
-    fn queue_of(&self, class: Class) -> &Arc<Batcher<Step>> {
+    fn queue_of(&self, class: Class) -> &Arc<Batcher<S>> {
         match class {
             Class::NewWork => &self.shared,
             Class::EndsHold => &self.ends_hold,

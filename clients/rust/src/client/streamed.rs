@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Step, Transfer};
+use jangbu_ledger::Transfer;
 use jangbu_proto::{
     Malformed,
     batch::{EVENTS_MAX, Packed},
@@ -17,7 +17,7 @@ use jangbu_proto::{
 };
 use tonic::{Response, Status};
 
-use super::stub;
+use super::{OutgoingStep, stub};
 use crate::{attempts::TimeLimit, endpoints::Endpoint, headers::Headers, retry::is_credential_refused};
 
 /// Sends `transfers` to `node` once: on the node's `Submit` stream if that is available, otherwise as a unary call.
@@ -44,16 +44,16 @@ pub(super) async fn create_transfers(
     send(node, has_valid_size && headers.is_empty(), encode, decode, send_unary).await
 }
 
-/// Sends valid `steps` to `node` once: on the node's `Submit` stream if that is available, otherwise as a unary call.
-pub(super) async fn create_steps(
+/// Sends `steps` to `node` once: on the node's `Submit` stream if that is available, otherwise as a unary call.
+pub(super) async fn create_steps<S: OutgoingStep>(
     node: Arc<Endpoint>,
     limit: TimeLimit,
     headers: &Headers,
-    steps: &[Step],
+    steps: &[S],
 ) -> Result<Response<v1::CreateTransactionStepsReply>, Status> {
     let node: &Endpoint = &node;
     let encode = || v1::SubmitRequest {
-        steps: Some(convert::steps_to_wire(steps)),
+        steps: Some(steps_to_wire(steps)),
         deadline_ms: limit.deadline_ms(),
         ..v1::SubmitRequest::default()
     };
@@ -62,11 +62,15 @@ pub(super) async fn create_steps(
         _ => Err(Malformed::new("steps", "is missing")),
     };
     let send_unary = move || {
-        let request = headers.add_to(limit.request(convert::steps_to_wire(steps)));
+        let request = headers.add_to(limit.request(steps_to_wire(steps)));
         let mut stub = stub(node);
         async move { stub.create_transaction_steps(request).await }
     };
     send(node, headers.is_empty(), encode, decode, send_unary).await
+}
+
+fn steps_to_wire<S: OutgoingStep>(steps: &[S]) -> v1::CreateTransactionStepsRequest {
+    v1::CreateTransactionStepsRequest { steps: steps.iter().map(S::to_wire).collect() }
 }
 
 /// Sends a request on the node's stream, or else with `send_unary`. A request with headers doesn't fit the stream.

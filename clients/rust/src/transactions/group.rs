@@ -10,7 +10,7 @@ use std::fmt;
 use jangbu_ledger::{Step, StepResult, StepStatus};
 
 use super::StepError;
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, client::OutgoingStep};
 
 /// The reason why a group of linked steps didn't complete as requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,18 +51,26 @@ impl Client {
         }
 
         let results = self.create_steps(&steps).await?;
-        let step_index = step_at_fault(&steps, &results);
-        // All results have the group's status, so the first one serves if no single step is at fault.
-        let index = step_index.unwrap_or(0);
-        match StepError::of(steps[index].kind(), &results[index]) {
-            Some(error) => Err(GroupError { error, step_index, results }),
-            None => Ok(results),
-        }
+        check_group(&steps, results)
+    }
+}
+
+/// Returns the results of a group, or an error if they need the caller's attention.
+pub(crate) fn check_group(
+    steps: &[impl OutgoingStep],
+    results: Vec<StepResult>,
+) -> Result<Vec<StepResult>, GroupError> {
+    let step_index = step_at_fault(steps, &results);
+    // All results have the group's status, so the first one serves if no single step is at fault.
+    let index = step_index.unwrap_or(0);
+    match StepError::of(steps[index].kind(), &results[index]) {
+        Some(error) => Err(GroupError { error, step_index, results }),
+        None => Ok(results),
     }
 }
 
 /// Returns the position of the step that needs the caller's attention, if a single step does.
-fn step_at_fault(steps: &[Step], results: &[StepResult]) -> Option<usize> {
+fn step_at_fault(steps: &[impl OutgoingStep], results: &[StepResult]) -> Option<usize> {
     if let Some(refusal) = &results[0].refusal {
         return refusal.step_index.map(usize::from).filter(|index| *index < steps.len());
     }
@@ -85,10 +93,17 @@ impl From<ClientError> for GroupError {
 
 impl fmt::Display for GroupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, None)
+    }
+}
+
+impl GroupError {
+    /// Writes the error's message, in which the account that caused a refusal has this name.
+    pub(crate) fn write(&self, f: &mut fmt::Formatter<'_>, account_name: Option<&str>) -> fmt::Result {
         if let Some(index) = self.step_index {
             write!(f, "steps[{index}]: ")?;
         }
-        write!(f, "{}", self.error)?;
+        f.write_str(&self.error.describe(account_name))?;
         let booked_count = self.results.iter().filter(|result| result.booked).count();
         if booked_count > 0 {
             write!(f, "; earlier calls have booked {booked_count} of the group's {} steps", self.results.len())?;

@@ -9,7 +9,7 @@ use tonic::Code;
 
 use super::*;
 use crate::{
-    Amount, ClientConfig, STEPS_MAX, Selection, StepResult, StepStatus, Steps,
+    Amount, ClientConfig, STEPS_MAX, Selection, Step, StepResult, StepStatus, Steps,
     fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, fare, unknown},
     reason,
 };

@@ -1,0 +1,25 @@
+// Tops up a wallet and pays for an order, in the ledger that `eur.toml` declares.
+//
+//     jangbu ledger apply clients/rust/examples/eur.toml
+//     cargo run --release -p jangbu-client --example pay_by_name
+//
+// The example reads the same environment variables as the `jangbu` command.
+use jangbu_client::{
+    Client,
+    named::{Error, Item, Split},
+};
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    top_up_and_order(&Client::from_env()?).await
+}
+
+pub(crate) async fn top_up_and_order(client: &Client) -> Result<(), Error> {
+    let eur = client.ledger("eur");
+    eur.pay("top-up-1", [Item::new("", 5_000).from("bank").to("wallet:alice")]).await?;
+
+    let fee = Split::share("fees", 10, 100).kind("fee");
+    let meal = Item::new("food", 1_200).from("wallet:alice").to("restaurant:luigi").split(fee);
+    eur.pay("order:17", [meal]).await?;
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! Configures a client from the environment variables that the `jangbu` command reads.
+
+use std::{env, fmt::Display, sync::Arc};
+
+use jangbu_proto::Malformed;
+
+use crate::{
+    CertificateFiles, Client, ClientAuth, ClientConfig, ClientError, TcpTransport, TlsCredentials, TlsFiles,
+    TlsTransport, TokenSource, Transport,
+};
+
+impl Client {
+    /// Creates a client from these environment variables. An empty variable counts as unset.
+    ///
+    /// | variable | meaning |
+    /// |---|---|
+    /// | `JANGBU_GRPC_ENDPOINTS` | the nodes' client addresses, separated by commas; required |
+    /// | `JANGBU_CLUSTER_ID` | [`ClientConfig::cluster_id`] |
+    /// | `JANGBU_CA` | the CA that signed the nodes' certificates; without it, connections are unencrypted |
+    /// | `JANGBU_CERT`, `JANGBU_KEY` | the client's certificate and its key |
+    /// | `JANGBU_TOKEN_FILE` | a file with an API token or a JWT |
+    ///
+    /// Fails with [`ClientError::InvalidRequest`] if a variable is missing or invalid, or if a file can't be read.
+    pub fn from_env() -> Result<Self, ClientError> {
+        let Some(endpoints) = variable("JANGBU_GRPC_ENDPOINTS") else {
+            return Err(invalid("JANGBU_GRPC_ENDPOINTS", "is not set"));
+        };
+        let mut config = ClientConfig { transport: transport()?, ..ClientConfig::default() };
+        if let Some(cluster_id) = variable("JANGBU_CLUSTER_ID") {
+            config.cluster_id = Some(cluster_id.parse().map_err(|error| invalid("JANGBU_CLUSTER_ID", error))?);
+        }
+        Client::connect(endpoints.split(',').map(str::trim), config)
+    }
+}
+
+fn transport() -> Result<Arc<dyn Transport>, ClientError> {
+    let own = match (variable("JANGBU_CERT"), variable("JANGBU_KEY")) {
+        (Some(certificate), Some(key)) => Some(CertificateFiles { certificate: certificate.into(), key: key.into() }),
+        (None, None) => None,
+        _ => return Err(invalid("JANGBU_CERT", "must be set together with JANGBU_KEY")),
+    };
+    let token_file = variable("JANGBU_TOKEN_FILE");
+    let Some(ca) = variable("JANGBU_CA") else {
+        if own.is_some() || token_file.is_some() {
+            return Err(invalid("JANGBU_CA", "is required with a certificate or a token"));
+        }
+        return Ok(Arc::new(TcpTransport));
+    };
+
+    let credentials = TlsCredentials::open(TlsFiles { ca: ca.into(), own }, ClientAuth::Optional, None)
+        .map_err(|error| invalid("JANGBU_CA, JANGBU_CERT or JANGBU_KEY", error))?;
+    let mut tls = TlsTransport::to_hosts(Arc::new(TcpTransport), credentials);
+    if let Some(path) = token_file {
+        tls = tls.with_token(TokenSource::file(path).map_err(|error| invalid("JANGBU_TOKEN_FILE", error))?);
+    }
+    Ok(Arc::new(tls))
+}
+
+fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn invalid(name: &str, reason: impl Display) -> ClientError {
+    ClientError::InvalidRequest(Malformed::new(name, reason.to_string()))
+}
