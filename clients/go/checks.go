@@ -36,7 +36,21 @@ func checkRecord(id ID, timestamp Timestamp, isImported bool) error {
 
 func (a Amount) check(field string) error { return checkSign(field, a.isNegative) }
 
-func (id ID) check(field string) error { return checkSign(field, id.isNegative) }
+// check checks an id that must be a number.
+func (id ID) check(field string) error {
+	if id.isNamed {
+		return invalid(field, "must be a numeric id, because only steps accept names: use the ID of the account")
+	}
+	return checkSign(field, id.isNegative)
+}
+
+// checkInStep checks an account of a step, which may be a number or a name.
+func (id ID) checkInStep(field string) error {
+	if id.isNamed {
+		return checkDeclaredName(field, id.name)
+	}
+	return id.check(field)
+}
 
 func checkSign(field string, isNegative bool) error {
 	if isNegative {
@@ -92,16 +106,16 @@ func (i Item) check() error {
 		}
 	}
 	for index, source := range i.Sources {
-		if err := cmp.Or(source.AccountID.check("account_id"), source.Max.check("max")); err != nil {
+		if err := cmp.Or(source.AccountID.checkInStep("account_id"), source.Max.check("max")); err != nil {
 			return inElement("sources", index, err)
 		}
 	}
 	for index, split := range i.Splits {
-		if err := cmp.Or(split.AccountID.check("account_id"), split.Amount.check("amount")); err != nil {
+		if err := cmp.Or(split.AccountID.checkInStep("account_id"), split.Amount.check("amount")); err != nil {
 			return inElement("splits", index, err)
 		}
 	}
-	return cmp.Or(i.Amount.check("amount"), i.To.check("to"))
+	return cmp.Or(i.Amount.check("amount"), i.To.checkInStep("to"))
 }
 
 // checkFlags checks that a transfer's fields fit its flags.
@@ -148,6 +162,15 @@ func isControlCharacter(r rune) bool {
 func checkName(field, name string) error {
 	if !isName(name) {
 		return invalid(field, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a letter or digit")
+	}
+	return nil
+}
+
+// checkDeclaredName checks the name of a ledger or an account. A valid name is safe in a URL, and can't be read as a
+// number. A node checks the name against the declaration.
+func checkDeclaredName(field, name string) error {
+	if !isName(name) || name[0] < 'a' || name[0] > 'z' {
+		return invalid(field, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a lowercase letter")
 	}
 	return nil
 }

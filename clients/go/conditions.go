@@ -4,7 +4,8 @@ package jangbu
 
 import "cmp"
 
-// Condition is a condition on one account in a step's ledger. Pass it to a step with [WithConditions].
+// Condition is a condition on one account in a step's ledger, which may be [Named]. Pass it to a step with
+// [WithConditions].
 //
 // [MinBalance], [MaxBalance], [MaxDebits] and [MaxCredits] return bounds, which are inclusive, and are checked after
 // the step's last leg. [Unchanged] is checked before the step's first leg.
@@ -75,7 +76,7 @@ func (c sentCondition) check() error {
 		return invalid("account_id", "is missing")
 	}
 	return cmp.Or(
-		c.AccountID.check("account_id"),
+		c.AccountID.checkInStep("account_id"),
 		checkBound("max_debits", c.MaxDebits),
 		checkBound("max_credits", c.MaxCredits),
 	)

@@ -15,7 +15,15 @@ type ID struct {
 	number uint128
 	// Only IDOf makes a negative id, which every call refuses.
 	isNegative bool
+	// Only Named makes an id with a name. isNamed distinguishes an empty name, which is an error, from no name.
+	isNamed bool
+	name    string
 }
+
+// Named returns an account's name, such as "wallet:alice", for use in an [Item] or a [Condition]. Everywhere else, the
+// call fails with [ErrInvalidRequest] without sending a request. The result never equals the account's numeric id,
+// which [Transactions.Account] returns.
+func Named(name string) ID { return ID{isNamed: true, name: name} }
 
 // IDOf returns the id with this number, so a signed database key can be used without conversion. A call with a negative
 // id fails with [ErrInvalidRequest] without sending a request.
@@ -35,8 +43,8 @@ func ParseID(text string) (ID, error) {
 // IsZero reports whether the id is 0, which is never a valid record id.
 func (id ID) IsZero() bool { return id == ID{} }
 
-// Bytes returns the id's big-endian bytes. A negative id returns the bytes of 0, so that it can't be mistaken for
-// another record.
+// Bytes returns the id's big-endian bytes. A negative id or a name returns the bytes of 0, so that it can't be mistaken
+// for another record.
 func (id ID) Bytes() [16]byte {
 	if id.isNegative {
 		return [16]byte{}
@@ -44,13 +52,18 @@ func (id ID) Bytes() [16]byte {
 	return id.number.bytes()
 }
 
-// String returns the id as a decimal string.
-func (id ID) String() string { return id.number.withSign(id.isNegative) }
+// String returns the id as a decimal string, or the name that was passed to [Named].
+func (id ID) String() string {
+	if id.isNamed {
+		return id.name
+	}
+	return id.number.withSign(id.isNegative)
+}
 
-// MarshalText encodes the value as a decimal string.
+// MarshalText returns the same text as String.
 func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText parses a decimal string.
+// UnmarshalText parses a decimal string. It refuses a name, so that a user's input can't select a named account.
 func (id *ID) UnmarshalText(text []byte) error {
 	number, err := parseUint128(text)
 	*id = ID{number: number}

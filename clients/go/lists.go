@@ -48,7 +48,7 @@ const (
 // AccountTransfers lists an account's statement: its transfers, each with the balance after it.
 func (c *Client) AccountTransfers(ctx context.Context, id ID, filter Filter) iter.Seq2[Transfer, error] {
 	belongs := func(t Transfer) bool { return t.DebitAccountID == id || t.CreditAccountID == id }
-	statement := listing{path: fmt.Sprintf("/v1/accounts/%v/transfers", id), id: id.String(), filter: filter}
+	statement := listing{path: fmt.Sprintf("/v1/accounts/%v/transfers", id), account: &id, filter: filter}
 	return listRecords(ctx, c, statement, belongs)
 }
 
@@ -125,15 +125,23 @@ func (c *Client) pollEvents(ctx context.Context, cursor Cursor, options EventOpt
 // listing describes a list of accounts or transfers.
 type listing struct {
 	path      string
-	id        string  // the account in the path, if there is one
+	account   *ID     // the account in the path, if the list is a statement
 	reference *string // nil if the list isn't selected by a reference
 	filter    Filter
 }
 
-// checkFilter refuses the fields of the filter that don't apply to this kind of list.
-func (l listing) checkFilter() error {
-	if isStatement := l.id != ""; isStatement {
-		return checkUnset("ledger", l.filter.Ledger != 0, "a statement")
+// idInPath returns the id that a node's error must name, or "" if the path has none.
+func (l listing) idInPath() string {
+	if l.account == nil {
+		return ""
+	}
+	return l.account.String()
+}
+
+// check checks a statement's account, and refuses the fields of the filter that don't apply to this kind of list.
+func (l listing) check() error {
+	if l.account != nil {
+		return cmp.Or(checkUnset("ledger", l.filter.Ledger != 0, "a statement"), l.account.check("id"))
 	}
 	return cmp.Or(
 		checkUnset("side", l.filter.Side != "", "a query"),
@@ -146,8 +154,7 @@ func (l listing) checkFilter() error {
 // firstPage returns the path and the query of the list's first page.
 func (l listing) firstPage(read Consistency) (string, error) {
 	err := cmp.Or(
-		l.checkFilter(),
-		checkSign("id", strings.HasPrefix(l.id, "-")),
+		l.check(),
 		checkSign("limit", l.filter.Limit < 0),
 		l.filter.UserData128.check("user_data_128"),
 	)
@@ -194,7 +201,7 @@ func listRecords[R any](ctx context.Context, c *Client, l listing, belongs func(
 		path, err := l.firstPage(c.read)
 		for err == nil && path != "" {
 			var current page[R]
-			current, err = do[page[R]](ctx, c.queue, get(request{path: path, id: l.id, parse: parse}))
+			current, err = do[page[R]](ctx, c.queue, get(request{path: path, id: l.idInPath(), parse: parse}))
 			for _, record := range current.records() {
 				count++
 				if !yield(record, nil) || count == l.filter.Limit {

@@ -20,6 +20,8 @@ type request struct {
 	// id and transactionID are what the path names. A node's error must name the same.
 	id            string
 	transactionID string
+	// hasAccountName tells whether the path has an account's name. An error may then name an id that only nodes know.
+	hasAccountName bool
 	// isGroup tells whether the request books a group of linked steps.
 	isGroup bool
 	// parse returns the result in a response's body. It fails if the body isn't the response to this request.
@@ -98,7 +100,8 @@ func (r *request) interpret(address string, received response) (outcome, error) 
 	}
 
 	isProblem := strings.HasPrefix(received.header.Get("Content-Type"), "application/problem+json")
-	if !isProblem || p.Reason == "" || p.Done == "" || p.ID != r.id || p.TransactionID != r.transactionID {
+	isOwn := (p.ID == r.id || r.hasAccountName) && p.TransactionID == r.transactionID
+	if !isProblem || p.Reason == "" || p.Done == "" || !isOwn {
 		return outcome{}, errStray
 	}
 	if p.Reason == ReasonWrongCluster && !clusterIDPattern.MatchString(p.ClusterID) {

@@ -19,7 +19,9 @@ const stepsMax = 127
 // noStep takes the place of a step's position if no step is at fault.
 const noStep = -1
 
+// send sends a step in the handle's ledger.
 func (t Transactions) send(ctx context.Context, step PreparedStep) (StepResult, error) {
+	step = step.in(t.ledger)
 	if err := step.check(); err != nil {
 		return StepResult{}, err
 	}
@@ -132,13 +134,16 @@ func (r StepResult) isBooked() bool { return r.Booked }
 
 // stepKey identifies a step.
 type stepKey struct {
-	Ledger        uint32 `json:"ledger"`
+	ledgerKey
 	TransactionID string `json:"transaction_id"`
 	Step          Step   `json:"step"`
 	RefundID      string `json:"refund_id,omitzero"`
 }
 
 func (k stepKey) check() error {
+	if err := k.ledgerKey.check(); err != nil {
+		return err
+	}
 	if err := checkName("transaction_id", k.TransactionID); err != nil || k.Step != StepRefund {
 		return err
 	}
@@ -146,7 +151,7 @@ func (k stepKey) check() error {
 }
 
 func (k stepKey) path() string {
-	base := transactionPath(k.Ledger, k.TransactionID)
+	base := k.transactionPath(k.TransactionID)
 	switch k.Step {
 	case StepCapture, StepVoid:
 		return base + "/" + string(k.Step)
@@ -154,10 +159,6 @@ func (k stepKey) path() string {
 		return base + "/refunds/" + k.RefundID
 	}
 	return base
-}
-
-func transactionPath(ledger uint32, id string) string {
-	return fmt.Sprintf("/v1/ledgers/%d/transactions/%s", ledger, id)
 }
 
 type stepBody struct {
@@ -233,6 +234,8 @@ type receivedStep struct {
 	Status any    `json:"status"`
 	Reason Status `json:"reason"`
 	Booked *bool  `json:"booked"`
+	// EchoedName is the ledger's name, if the node reports it.
+	EchoedName string `json:"ledger_name"`
 }
 
 func (r receivedStep) status() Status {
@@ -243,8 +246,8 @@ func (r receivedStep) status() Status {
 }
 
 func (r receivedStep) isOf(sent sentStep) bool {
-	key := stepKey{r.Ledger, r.TransactionID, r.Step, r.RefundID}
-	if key != sent.key || r.status() == "" || r.Booked == nil {
+	key := stepKey{sent.key.ledgerKey, r.TransactionID, r.Step, r.RefundID}
+	if key != sent.key || !key.is(r.Ledger, r.EchoedName) || r.status() == "" || r.Booked == nil {
 		return false
 	}
 	needsLegs := sent.includeLegs && *r.Booked

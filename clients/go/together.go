@@ -62,6 +62,9 @@ func (c *Client) Together(ctx context.Context, steps []PreparedStep, options ...
 // reports a malformed argument with the index of its step, as in steps[1].items[0].amount.
 type Steps uint32
 
+// unbound builds steps whose ledger is set afterwards, with PreparedStep.in.
+const unbound Steps = 0
+
 // PreparedStep is a step built by [Steps]. Don't modify its sources or splits while the step is in use.
 type PreparedStep struct {
 	key  stepKey
@@ -118,8 +121,52 @@ func (s Steps) RefundAll(id, refundID string, options ...StepOption) PreparedSte
 }
 
 func (s Steps) prepare(id string, kind Step, body stepBody, options []StepOption) PreparedStep {
-	key := stepKey{Ledger: uint32(s), TransactionID: id, Step: kind}
+	key := stepKey{ledgerKey: ledgerKey{Number: uint32(s)}, TransactionID: id, Step: kind}
 	return PreparedStep{key: key, body: withOptions(body, options)}
+}
+
+// NamedSteps is like [Steps], but its value is the name of a declared ledger, as in jangbu.NamedSteps("eur").
+type NamedSteps string
+
+// Pay is like [Steps.Pay].
+func (s NamedSteps) Pay(id string, items []Item, options ...StepOption) PreparedStep {
+	return unbound.Pay(id, items, options...).in(ledgerNamed(string(s)))
+}
+
+// Hold is like [Steps.Hold].
+func (s NamedSteps) Hold(id string, items []Item, timeout time.Duration, options ...StepOption) PreparedStep {
+	return unbound.Hold(id, items, timeout, options...).in(ledgerNamed(string(s)))
+}
+
+// Capture is like [Steps.Capture].
+func (s NamedSteps) Capture(id string, items []Item, options ...StepOption) PreparedStep {
+	return unbound.Capture(id, items, options...).in(ledgerNamed(string(s)))
+}
+
+// CaptureAll is like [Steps.CaptureAll].
+func (s NamedSteps) CaptureAll(id string, options ...StepOption) PreparedStep {
+	return unbound.CaptureAll(id, options...).in(ledgerNamed(string(s)))
+}
+
+// Void is like [Steps.Void].
+func (s NamedSteps) Void(id string, options ...StepOption) PreparedStep {
+	return unbound.Void(id, options...).in(ledgerNamed(string(s)))
+}
+
+// Refund is like [Steps.Refund].
+func (s NamedSteps) Refund(id, refundID string, amounts map[string]Amount, options ...StepOption) PreparedStep {
+	return unbound.Refund(id, refundID, amounts, options...).in(ledgerNamed(string(s)))
+}
+
+// RefundAll is like [Steps.RefundAll].
+func (s NamedSteps) RefundAll(id, refundID string, options ...StepOption) PreparedStep {
+	return unbound.RefundAll(id, refundID, options...).in(ledgerNamed(string(s)))
+}
+
+// in returns a copy of the step in a ledger.
+func (p PreparedStep) in(ledger ledgerKey) PreparedStep {
+	p.key.ledgerKey = ledger
+	return p
 }
 
 func withOptions(body stepBody, options []StepOption) stepBody {

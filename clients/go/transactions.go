@@ -1,6 +1,7 @@
 package jangbu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,14 +15,18 @@ import (
 // of a refused step is also refused unless [WithAttempt] sets a higher attempt number.
 type Transactions struct {
 	client *Client
-	ledger uint32
+	ledger ledgerKey
 }
 
 // Transactions returns a handle for the transactions in a ledger. It doesn't send a request.
-func (c *Client) Transactions(ledger uint32) Transactions { return Transactions{c, ledger} }
+func (c *Client) Transactions(ledger uint32) Transactions {
+	return Transactions{c, ledgerKey{Number: ledger}}
+}
 
 // Item is a part of a payment that can be refunded separately. The sources pay the account To, which pays the splits
 // and keeps the rest. Only the capture of a held item may omit Code, Sources and To.
+//
+// In a declared ledger, each account may be [Named], and Kind may replace Code.
 type Item struct {
 	// Name is unique within the step, and may be empty.
 	Name string `json:"name,omitzero"`
@@ -35,6 +40,9 @@ type Item struct {
 	To ID `json:"to,omitzero"`
 	// Splits receive parts of the item. A hold can't have splits.
 	Splits []Split `json:"splits,omitempty"`
+	// Kind is a declared kind of transfer, instead of Code. If To is [Named], the default is the item's Name up to its
+	// first colon, or "payment" for an item without a name.
+	Kind string `json:"kind,omitzero"`
 }
 
 // Source is an account that pays whatever the preceding sources didn't cover, up to its limits.
@@ -58,6 +66,8 @@ type Split struct {
 	Share string `json:"share,omitzero"`
 	// Rest assigns the remainder after the other splits to the last split.
 	Rest bool `json:"rest,omitzero"`
+	// Kind is a declared kind of transfer, instead of Code. If the account is [Named], the default is as in [Item].
+	Kind string `json:"kind,omitzero"`
 }
 
 // StepOption sets an optional field of a step.
@@ -92,7 +102,7 @@ func WithEffectiveAt(at Instant) StepOption {
 
 // Pay books all of the items atomically.
 func (t Transactions) Pay(ctx context.Context, id string, items []Item, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, Steps(t.ledger).Pay(id, items, options...))
+	return t.send(ctx, unbound.Pay(id, items, options...))
 }
 
 // Hold reserves the funds for the items until they are captured or voided, or until the timeout has elapsed. The
@@ -100,22 +110,22 @@ func (t Transactions) Pay(ctx context.Context, id string, items []Item, options 
 func (t Transactions) Hold(
 	ctx context.Context, id string, items []Item, timeout time.Duration, options ...StepOption,
 ) (StepResult, error) {
-	return t.send(ctx, Steps(t.ledger).Hold(id, items, timeout, options...))
+	return t.send(ctx, unbound.Hold(id, items, timeout, options...))
 }
 
 // Capture books the final items of a held transaction, and releases the rest of the hold.
 func (t Transactions) Capture(ctx context.Context, id string, items []Item, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, Steps(t.ledger).Capture(id, items, options...))
+	return t.send(ctx, unbound.Capture(id, items, options...))
 }
 
 // CaptureAll captures the entire held amount.
 func (t Transactions) CaptureAll(ctx context.Context, id string, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, Steps(t.ledger).CaptureAll(id, options...))
+	return t.send(ctx, unbound.CaptureAll(id, options...))
 }
 
 // Void releases a hold. It succeeds even if the hold hasn't arrived yet, in which case the hold is refused later.
 func (t Transactions) Void(ctx context.Context, id string, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, Steps(t.ledger).Void(id, options...))
+	return t.send(ctx, unbound.Void(id, options...))
 }
 
 // Refund refunds an amount, or [All], for each specified item. The refund id must be unique within the transaction.
@@ -123,12 +133,12 @@ func (t Transactions) Void(ctx context.Context, id string, options ...StepOption
 func (t Transactions) Refund(
 	ctx context.Context, id, refundID string, amounts map[string]Amount, options ...StepOption,
 ) (StepResult, error) {
-	return t.send(ctx, Steps(t.ledger).Refund(id, refundID, amounts, options...))
+	return t.send(ctx, unbound.Refund(id, refundID, amounts, options...))
 }
 
 // RefundAll refunds the entire remaining amount of every item.
 func (t Transactions) RefundAll(ctx context.Context, id, refundID string, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, Steps(t.ledger).RefundAll(id, refundID, options...))
+	return t.send(ctx, unbound.RefundAll(id, refundID, options...))
 }
 
 // Get returns a transaction with all of its steps, or [ErrNotFound] if it hasn't been paid, held or voided.
@@ -165,20 +175,24 @@ func (t Transactions) GetRefusal(ctx context.Context, id string) (StepRefusal, e
 type stepsPage struct {
 	Transaction
 	Next string `json:"next"`
+	// EchoedName is the ledger's name, if the node reports it.
+	EchoedName string `json:"ledger_name"`
 }
 
 func (t Transactions) firstPage(id string) string {
-	return fmt.Sprintf("%s?read=%s", transactionPath(t.ledger, id), t.client.read)
+	return fmt.Sprintf("%s?read=%s", t.ledger.transactionPath(id), t.client.read)
 }
 
-// readPage checks a transaction's id, and reads the page at the path.
+// readPage checks the ledger and a transaction's id, and reads the page at the path.
 func (t Transactions) readPage(ctx context.Context, id, path string) (stepsPage, error) {
-	if err := checkName("transaction_id", id); err != nil {
+	if err := cmp.Or(t.ledger.check(), checkName("transaction_id", id)); err != nil {
 		return stepsPage{}, err
 	}
-	base := transactionPath(t.ledger, id)
 	parse := parser(func(p *stepsPage) bool {
-		return p.Ledger == t.ledger && p.TransactionID == id && p.Steps != nil && isNextOf(base, p.Next)
+		// The link to the next page may have the ledger's number instead of its name.
+		numeric := ledgerKey{Number: p.Ledger}
+		isNextOwn := isNextOf(t.ledger.transactionPath(id), p.Next) || isNextOf(numeric.transactionPath(id), p.Next)
+		return t.ledger.is(p.Ledger, p.EchoedName) && p.TransactionID == id && p.Steps != nil && isNextOwn
 	})
 	return do[stepsPage](ctx, t.client.queue, get(request{path: path, transactionID: id, parse: parse}))
 }

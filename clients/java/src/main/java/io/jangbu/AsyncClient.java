@@ -39,6 +39,18 @@ public final class AsyncClient {
         return new AsyncTransactions(this, batcher.reads, new Steps(ledger));
     }
 
+    public AsyncTransactions ledger(String name) {
+        return new AsyncTransactions(this, batcher.reads, new Steps(name));
+    }
+
+    public AsyncTransactions ledger(long number) {
+        return transactions(number);
+    }
+
+    public CompletableFuture<List<Declaration>> ledgers() {
+        return start(() -> batcher.reads.listLedgers());
+    }
+
     public CompletableFuture<List<StepResult>> together(List<Step> steps) {
         return start(() -> StepOperations.together(steps, new StepOptions()));
     }

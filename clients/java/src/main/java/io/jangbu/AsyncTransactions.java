@@ -61,6 +61,14 @@ public final class AsyncTransactions {
         return client.start(() -> reads.getRefusal(steps.ledger(), transactionId));
     }
 
+    public CompletableFuture<Account> account(String name) {
+        return client.start(() -> reads.getNamedAccount(steps.ledger(), name));
+    }
+
+    public CompletableFuture<Created> open(String name) {
+        return client.start(() -> Writes.openNamedAccount(steps.ledger(), name));
+    }
+
     private CompletableFuture<Optional<Transaction>> readRest(Page<Transaction> page) {
         if (page.hasNext()) {
             return client.next(page).thenCompose(this::readRest);

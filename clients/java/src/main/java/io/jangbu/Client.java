@@ -45,6 +45,35 @@ public final class Client implements AutoCloseable {
         return new Builder(List.of(nodes));
     }
 
+    /** Returns a client with the settings of {@link #builderFromEnv}. */
+    public static Client fromEnv() {
+        return builderFromEnv().build();
+    }
+
+    /**
+     * Returns a builder with the settings in {@code JANGBU_HTTP_ENDPOINTS} (comma-separated), {@code JANGBU_CA},
+     * {@code JANGBU_CERT}, {@code JANGBU_KEY}, {@code JANGBU_TOKEN} and {@code JANGBU_TOKEN_FILE}. An empty variable
+     * counts as unset. {@code jangbu dev env} prints the variables for a development cluster.
+     */
+    public static Builder builderFromEnv() {
+        Map<String, String> environment = System.getenv();
+        List<String> nodes = Stream.of(environment.getOrDefault("JANGBU_HTTP_ENDPOINTS", "").split(","))
+                .map(String::strip)
+                .filter(node -> !node.isEmpty())
+                .toList();
+        if (nodes.isEmpty()) {
+            throw new InvalidRequest("nodes", "is empty: set JANGBU_HTTP_ENDPOINTS");
+        }
+        Function<String, Optional<String>> text =
+                name -> Optional.ofNullable(environment.get(name)).filter(value -> !value.isEmpty());
+        Function<String, Path> file = name -> text.apply(name).map(Path::of).orElse(null);
+        return new Builder(nodes)
+                .ca(file.apply("JANGBU_CA"))
+                .certificate(file.apply("JANGBU_CERT"), file.apply("JANGBU_KEY"))
+                .token(text.apply("JANGBU_TOKEN").orElse(null))
+                .tokenFile(file.apply("JANGBU_TOKEN_FILE"));
+    }
+
     public static final class Builder {
         private final List<String> nodes;
         private List<String> readEndpoints = List.of();
@@ -275,6 +304,21 @@ public final class Client implements AutoCloseable {
     /** Returns a handle for paying, holding, capturing, voiding, refunding and reading transactions in a ledger. */
     public Transactions transactions(long ledger) {
         return new Transactions(this, batcher.reads, new Steps(ledger));
+    }
+
+    /** Returns a handle for the transactions and the named accounts of a declared ledger, without sending a request. */
+    public Transactions ledger(String name) {
+        return new Transactions(this, batcher.reads, new Steps(name));
+    }
+
+    /** Returns the same handle as {@link #transactions}. */
+    public Transactions ledger(long number) {
+        return transactions(number);
+    }
+
+    /** Returns the declarations of the ledgers that the client can access, in the order of their numbers. */
+    public List<Declaration> ledgers() {
+        return call(batcher.reads.listLedgers());
     }
 
     /**

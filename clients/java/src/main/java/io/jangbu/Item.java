@@ -19,10 +19,19 @@ import java.util.Map;
  *     the hold
  * @param to the account that the sources pay, or {@code null} if it isn't set
  * @param splits the accounts that {@code to} pays; a hold can't have splits
+ * @param toName the name of an account, instead of {@code to}, or {@code null}
+ * @param kind a declared kind of transfer, instead of {@code code}, or {@code null}; with {@code toName}, the default
+ *     is the item's name up to its first colon, or {@code payment} for an item without a name
  */
-public record Item(String name, BigInteger amount, int code, List<Source> sources, BigInteger to, List<Split> splits) {
+public record Item(
+        String name, BigInteger amount, int code, List<Source> sources, BigInteger to, List<Split> splits,
+        String toName, String kind) {
     /** The entire amount held, plus as much as the sources can pay. In a refund, the entire remaining amount. */
     public static final BigInteger ALL = Transfer.ALL;
+
+    public Item(String name, BigInteger amount, int code, List<Source> sources, BigInteger to, List<Split> splits) {
+        this(name, amount, code, sources, to, splits, null, null);
+    }
 
     public static Item of(String name, BigInteger amount) {
         return new Item(name, amount, 0, List.of(), null, List.of());
@@ -33,19 +42,28 @@ public record Item(String name, BigInteger amount, int code, List<Source> source
     }
 
     public Item withCode(int code) {
-        return new Item(name, amount, code, sources, to, splits);
+        return new Item(name, amount, code, sources, to, splits, toName, kind);
+    }
+
+    public Item withKind(String kind) {
+        return new Item(name, amount, code, sources, to, splits, toName, Records.checkDeclaredName("kind", kind));
     }
 
     public Item from(Source... sources) {
-        return new Item(name, amount, code, List.of(sources), to, splits);
+        return new Item(name, amount, code, List.of(sources), to, splits, toName, kind);
     }
 
     public Item to(BigInteger to) {
-        return new Item(name, amount, code, sources, to, splits);
+        return new Item(name, amount, code, sources, to, splits, null, kind);
+    }
+
+    /** Returns a copy that pays the account with this name, such as {@code "wallet:alice"}. */
+    public Item to(String account) {
+        return new Item(name, amount, code, sources, null, splits, Records.checkDeclaredName("to", account), kind);
     }
 
     public Item withSplits(Split... splits) {
-        return new Item(name, amount, code, sources, to, List.of(splits));
+        return new Item(name, amount, code, sources, to, List.of(splits), toName, kind);
     }
 
     /** Checks the range of each value, and returns the fields for a request. A node checks that they fit together. */
@@ -58,11 +76,14 @@ public record Item(String name, BigInteger amount, int code, List<Source> source
         if (code != 0) {
             fields.put("code", Records.checkNumber(path + ".code", code, 16));
         }
+        if (kind != null) {
+            fields.put("kind", Records.checkDeclaredName(path + ".kind", kind));
+        }
         if (!List.of().equals(sources)) {
             fields.put("sources", Records.listToJson(path + ".sources", sources, Source::toJson));
         }
-        if (to != null) {
-            fields.put("to", Records.decimal(path + ".to", to));
+        if (to != null || toName != null) {
+            fields.put("to", Records.idOrName(path + ".to", to, toName));
         }
         if (!List.of().equals(splits)) {
             fields.put("splits", Records.listToJson(path + ".splits", splits, Split::toJson));

@@ -220,7 +220,8 @@ final class Node {
             }
             check(Objects.equals(json.get("transaction_id"), sent.transactionId()),
                     "the error belongs to a different request");
-            check(Objects.equals(json.get("id"), sent.idInPath()), "the error belongs to a different request");
+            boolean hasOwnId = sent.hasAccountName() || Objects.equals(json.get("id"), sent.idInPath());
+            check(hasOwnId, "the error belongs to a different request");
             Failed failed = failure(status, type, json);
             // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.
             if (status == 404 && json.containsKey("read_at") && sent.absent() != null) {

@@ -43,6 +43,20 @@ record Reads(String consistency) {
         return new Operation<>(request, Reads::first, new Part(Kind.ACCOUNT_LOOKUPS, List.of(id), "\"" + id + "\""));
     }
 
+    Operation<Account, Account> getNamedAccount(LedgerKey ledger, String name) {
+        return get(ledger.accountPath(name) + "?read=" + consistency, Duration.ZERO, json -> {
+            Account found = Records.fromJson(Account.class, json.get("account"));
+            boolean isOwn = name.equals(found.name()) && ledger.is(found.ledger(), found.ledgerName());
+            check(isOwn, "the record belongs to a different request");
+            return found;
+        });
+    }
+
+    Operation<?, List<Declaration>> listLedgers() {
+        String path = "/v1/ledgers?read=" + consistency;
+        return get(path, Duration.ZERO, json -> Records.listFromJson(Declaration.class, json.get("ledgers")));
+    }
+
     Operation<Transfer, Optional<Transfer>> getTransfer(BigInteger id) {
         return new Operation<>(record("transfer", Transfer.class, id), Reads::first, null);
     }
@@ -51,17 +65,20 @@ record Reads(String consistency) {
      * Reads the first page of a transaction. Each page has one record: the transaction with all steps up to that page,
      * and with that page's state and sums. A page has no record if the transaction doesn't exist.
      */
-    Operation<?, Page<Transaction>> getTransaction(long ledger, String id) {
-        return transactionPage(ledger, id, Step.transactionPath(ledger, id) + "?read=" + consistency, List.of());
+    Operation<?, Page<Transaction>> getTransaction(LedgerKey ledger, String id) {
+        return transactionPage(ledger, id, ledger.transactionPath(id) + "?read=" + consistency, List.of());
     }
 
     private static Operation<?, Page<Transaction>> transactionPage(
-            long ledger, String id, String url, List<BookedStep> earlierSteps) {
+            LedgerKey ledger, String id, String url, List<BookedStep> earlierSteps) {
         Request<List<Page<Transaction>>> request = getIfPresent(url, json -> {
             Transaction found = checkedTransaction(ledger, id, json);
             String next = (String) json.get("next");
-            String ownPages = Step.transactionPath(ledger, id) + "?";
-            check(next == null || next.startsWith(ownPages), "the next page belongs to a different list");
+            // The link to the next page may have the ledger's number instead of its name.
+            boolean isNextOwn = next == null
+                    || next.startsWith(ledger.transactionPath(id) + "?")
+                    || next.startsWith(new LedgerKey(found.ledger(), null).transactionPath(id) + "?");
+            check(isNextOwn, "the next page belongs to a different list");
 
             List<BookedStep> steps = Stream.concat(earlierSteps.stream(), found.steps().stream()).toList();
             Operation<?, Page<Transaction>> nextPage = next == null ? null : transactionPage(ledger, id, next, steps);
@@ -71,7 +88,7 @@ record Reads(String consistency) {
     }
 
     /** Reads a transaction's stored refusal, which a node returns as a part of the error for an absent transaction. */
-    Operation<StepRefusal, Optional<StepRefusal>> getRefusal(long ledger, String id) {
+    Operation<StepRefusal, Optional<StepRefusal>> getRefusal(LedgerKey ledger, String id) {
         Function<Map<String, Object>, List<StepRefusal>> found = json -> {
             checkedTransaction(ledger, id, json);
             return List.of();
@@ -80,15 +97,15 @@ record Reads(String consistency) {
             Object refusal = json.get("refusal");
             return refusal == null ? List.of() : List.of(Records.fromJson(StepRefusal.class, refusal));
         };
-        String url = Step.transactionPath(ledger, id) + "?read=" + consistency;
+        String url = ledger.transactionPath(id) + "?read=" + consistency;
         Request<List<StepRefusal>> request = new Request<>("GET", url, null, List.of(), Duration.ZERO, found, absent);
         return new Operation<>(request, Reads::first, null);
     }
 
     /** Returns the transaction in a response. Throws unless it is the requested one. */
-    private static Transaction checkedTransaction(long ledger, String id, Map<String, Object> json) {
+    private static Transaction checkedTransaction(LedgerKey ledger, String id, Map<String, Object> json) {
         Transaction found = Records.fromJson(Transaction.class, json);
-        boolean isOwn = found.ledger() == ledger && id.equals(found.transactionId());
+        boolean isOwn = ledger.is(found.ledger(), (String) json.get("ledger_name")) && id.equals(found.transactionId());
         check(isOwn && json.containsKey("steps"), "the page belongs to a different transaction");
         return found;
     }

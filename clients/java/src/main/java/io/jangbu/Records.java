@@ -28,6 +28,7 @@ final class Records {
             Pattern.compile("[\\x00-\\x1f\\x7f-\\x9f\\x{2028}-\\x{202e}\\x{2066}-\\x{2069}]");
 
     private static final Pattern NAME = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._:-]{0,63}");
+    private static final Pattern DECLARED_NAME = Pattern.compile("[a-z][A-Za-z0-9._:-]{0,63}");
     private static final Instant TIMESTAMP_MAX = Instant.EPOCH.plusNanos(Long.MAX_VALUE);
 
     /** A record's components, with their names in JSON. */
@@ -152,6 +153,29 @@ final class Records {
                     field, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a letter or digit");
         }
         return name;
+    }
+
+    /**
+     * Returns the name of a ledger, a kind or an account. It needs no escaping in a URL, and can't be read as a number.
+     * A node checks the name against the declaration.
+     */
+    static String checkDeclaredName(String field, String name) {
+        if (name == null || !DECLARED_NAME.matcher(name).matches()) {
+            throw new InvalidRequest(
+                    field, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a lowercase letter");
+        }
+        return name;
+    }
+
+    /** Returns an account of a step as JSON has it. Throws unless the account has either an id or a name. */
+    static String idOrName(String field, BigInteger id, String name) {
+        if (name == null) {
+            return decimal(field, id);
+        }
+        if (id != null) {
+            throw new InvalidRequest(field, "must be an id or a name, but not both");
+        }
+        return checkDeclaredName(field, name);
     }
 
     /** Returns a time as nanoseconds since 1970, or throws if no timestamp can have it. */

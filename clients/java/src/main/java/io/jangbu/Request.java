@@ -12,7 +12,7 @@ import java.util.regex.Pattern;
  * An HTTP request, the same in each attempt.
  *
  * @param body JSON, or {@code null}
- * @param ids the ids that a write creates; empty for a read and for a step of a transaction
+ * @param ids the ids that a write creates; empty for a read, a step of a transaction, and a named account
  * @param poll how long the node may wait for change events before it responds; zero, except in a long poll
  * @param parse reads the response, and throws if that isn't a node's response to this request
  * @param absent reads the node's error if the node finds no such record; {@code null} if that fails the call
@@ -22,7 +22,8 @@ record Request<R>(
         Function<Map<String, Object>, R> parse, Function<Map<String, Object>, R> absent) {
     static final String STEPS_PATH = "/v1/transactions";
     private static final Pattern ID_IN_PATH = Pattern.compile("/v1/(?:accounts|transfers)/(\\d+)");
-    private static final Pattern TRANSACTION_IN_PATH = Pattern.compile("/v1/ledgers/\\d+/transactions/([^/?]+)");
+    private static final Pattern TRANSACTION_IN_PATH = Pattern.compile("/v1/ledgers/[^/]+/transactions/([^/?]+)");
+    private static final Pattern ACCOUNT_NAME_IN_PATH = Pattern.compile("/v1/ledgers/[^/]+/accounts/");
 
     Request(String method, String path, String body, List<BigInteger> ids, Function<Map<String, Object>, R> parse) {
         this(method, path, body, ids, Duration.ZERO, parse, null);
@@ -36,6 +37,11 @@ record Request<R>(
     String idInPath() {
         Matcher matcher = ID_IN_PATH.matcher(path);
         return matcher.lookingAt() ? matcher.group(1) : null;
+    }
+
+    /** Returns whether the path has an account's name. An error may then name an id that only nodes know. */
+    boolean hasAccountName() {
+        return ACCOUNT_NAME_IN_PATH.matcher(path).lookingAt();
     }
 
     /** Returns the transaction in the path, which each error of a node names, or {@code null} if the path has none. */
@@ -54,7 +60,7 @@ record Request<R>(
     }
 
     boolean isWrite() {
-        return !ids.isEmpty() || isStep() || isListOfSteps();
+        return !ids.isEmpty() || method.equals("PUT") || isListOfSteps();
     }
 
     /** Throws if a response isn't a node's response to this request. */

@@ -10,7 +10,7 @@ import java.util.Map;
  */
 public final class Step {
     /** What identifies a step. {@code refundId} is {@code null}, except in a refund. */
-    record Key(long ledger, String transactionId, String step, String refundId) {}
+    record Key(LedgerKey ledger, String transactionId, String step, String refundId) {}
 
     /** What a step's result is checked against. */
     record Sent(Key key, boolean includeLegs, boolean isLinked) {
@@ -30,14 +30,9 @@ public final class Step {
     /** {@code route} is what follows the transaction's path. */
     Step(Key key, String route, Map<String, ?> body, List<Item> items) {
         this.key = key;
-        this.path = transactionPath(key.ledger(), key.transactionId()) + route;
+        this.path = key.ledger().transactionPath(key.transactionId()) + route;
         this.body = body;
         this.items = List.copyOf(items);
-    }
-
-    /** Checks a transaction's id, and returns the transaction's path. */
-    static String transactionPath(long ledger, String transactionId) {
-        return "/v1/ledgers/" + ledger + "/transactions/" + Records.checkName("transaction_id", transactionId);
     }
 
     boolean isUrgent() {
@@ -47,7 +42,11 @@ public final class Step {
     /** Returns a new map with the body and the key, which is the form of a step in a batch or a group. */
     Map<String, Object> toElement() {
         Map<String, Object> fields = new LinkedHashMap<>(body);
-        fields.put("ledger", key.ledger());
+        if (key.ledger().name() != null) {
+            fields.put("ledger_name", key.ledger().name());
+        } else {
+            fields.put("ledger", key.ledger().number());
+        }
         fields.put("transaction_id", key.transactionId());
         fields.put("step", key.step());
         if (key.refundId() != null) {

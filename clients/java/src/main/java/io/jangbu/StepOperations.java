@@ -119,7 +119,8 @@ final class StepOperations {
         for (int index = 0; index < sent.size(); index++) {
             Sent step = sent.get(index);
             StepResult result = results.get(index);
-            check(keyOf(result).equals(step.key()), "the results belong to a different request");
+            String ledgerName = (String) ((Map<?, ?>) ((List<?>) json).get(index)).get("ledger_name");
+            check(isOf(step.key(), result, ledgerName), "the results belong to a different request");
             boolean needsLegs = step.includeLegs() && result.booked();
             check(!needsLegs || !result.legs().isEmpty(), "a result has no legs");
             if (!step.isLinked()) {
@@ -131,8 +132,9 @@ final class StepOperations {
         return results;
     }
 
-    private static Key keyOf(StepResult result) {
-        return new Key(result.ledger(), result.transactionId(), result.step(), result.refundId());
+    private static boolean isOf(Key key, StepResult result, String ledgerName) {
+        Key found = new Key(key.ledger(), result.transactionId(), result.step(), result.refundId());
+        return found.equals(key) && key.ledger().is(result.ledger(), ledgerName);
     }
 
     /** Returns whether a group's results have one status, with which their other fields agree. */

@@ -12,15 +12,20 @@ import java.util.Map;
  * <p>The arguments are the same as for {@link Transactions}, where they are documented.
  */
 public final class Steps {
-    private final long ledger;
+    private final LedgerKey ledger;
     /** The fields of {@link StepOptions}, which each step gets. */
     private final Map<String, Object> details;
 
     public Steps(long ledger) {
-        this(Records.checkNumber("ledger", ledger, 32), Map.of());
+        this(LedgerKey.of(ledger), Map.of());
     }
 
-    private Steps(long ledger, Map<String, Object> details) {
+    /** Creates a builder for the declared ledger with this name. */
+    public Steps(String ledger) {
+        this(LedgerKey.of(ledger), Map.of());
+    }
+
+    private Steps(LedgerKey ledger, Map<String, Object> details) {
         this.ledger = ledger;
         this.details = details;
     }
@@ -70,7 +75,7 @@ public final class Steps {
         return refundStep(transactionId, refundId, bodyWithAll(), List.of());
     }
 
-    long ledger() {
+    LedgerKey ledger() {
         return ledger;
     }
 

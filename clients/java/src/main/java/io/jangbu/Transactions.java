@@ -4,7 +4,8 @@ import java.util.List;
 import java.util.Optional;
 
 /**
- * A handle for the transactions in one ledger, returned by {@link Client#transactions}. This class is thread-safe.
+ * A handle for the transactions in one ledger, and for its named accounts. {@link Client#ledger(String)} and
+ * {@link Client#transactions} return it. This class is thread-safe.
  *
  * <p>Each step is booked atomically and is safe to retry. A step throws {@link JangbuException.StepRefused} if the
  * ledger refuses it, and {@link JangbuException.AlreadyBooked} if an earlier call booked it with different arguments.
@@ -88,5 +89,21 @@ public final class Transactions {
      */
     public Optional<StepRefusal> getRefusal(String transactionId) {
         return client.call(reads.getRefusal(steps.ledger(), transactionId));
+    }
+
+    /**
+     * Returns the account with a name, such as {@code "wallet:alice"}. An account that hasn't been opened has zero
+     * balances, and the timestamp 0.
+     */
+    public Account account(String name) {
+        return client.call(reads.getNamedAccount(steps.ledger(), name));
+    }
+
+    /**
+     * Opens the account with a name, and returns its id. Also succeeds if the account is open. A step opens its
+     * accounts by itself, unless their kind is declared with {@code must_exist}.
+     */
+    public Created open(String name) {
+        return client.call(Writes.openNamedAccount(steps.ledger(), name));
     }
 }

@@ -20,6 +20,15 @@ final class Writes {
         return new Operation<>(put("accounts", account.id(), Records.toRequest(account)), Writes::only, null);
     }
 
+    static Operation<Created, Created> openNamedAccount(LedgerKey ledger, String name) {
+        Request<List<Created>> request = new Request<>("PUT", ledger.accountPath(name), null, List.of(), json -> {
+            Created created = Records.fromJson(Created.class, json);
+            check(created.id() != null && created.succeeded(), "the result is incomplete");
+            return List.of(created);
+        });
+        return new Operation<>(request, Writes::only, null);
+    }
+
     static Operation<Created, Created> createTransfer(Transfer transfer) {
         Map<String, Object> fields = Records.toRequest(transfer);
         if (!isAmountKnown(transfer) || !isBatchable(List.of(transfer))) {

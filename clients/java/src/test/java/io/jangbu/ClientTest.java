@@ -29,6 +29,7 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 import java.util.logging.Logger;
 
 /**
@@ -367,10 +368,84 @@ final class ClientTest {
         assert new Steps(700).with(both).captureAll("a").body.get("conditions").equals(step.body.get("conditions"));
     }
 
+    public void aStepPassesItsNamesOn() throws Exception {
+        Item item = Item.of("", 5)
+                .to("wallet:alice")
+                .withKind("top_up")
+                .from(Source.upToBalance("bank").withMax(3), Source.of(BigInteger.ONE))
+                .withSplits(Split.rest("fees", "fee"));
+        StepOptions options = new StepOptions().conditions(Condition.minBalance("bank", -5));
+        Step step = new Steps("eur").with(options).pay("a", List.of(item));
+        String expected = """
+                {"ledger_name": "eur", "transaction_id": "a", "step": "pay",
+                 "conditions": [{"account_id": "bank", "min_balance": "-5"}],
+                 "items": [{"amount": "5", "kind": "top_up", "to": "wallet:alice",
+                   "sources": [{"account_id": "bank", "max": "3", "up_to_balance": true}, {"account_id": "1"}],
+                   "splits": [{"account_id": "fees", "kind": "fee", "rest": true}]}]}""";
+        assert Json.parse(Json.write(step.toElement())).equals(Json.parse(expected)) : step.toElement();
+        assert item.to(BigInteger.TWO).toJson("item").get("to").equals("2");
+
+        CompletableFuture<StepResult> paid = client.async().ledger("eur").pay("a", List.of(item));
+        answer("PUT /v1/ledgers/eur/transactions/a", """
+                {"ledger": 978, "ledger_name": "eur", "transaction_id": "a", "step": "pay", "status": "created",
+                 "booked": true}""");
+        assert paid.get(PATIENCE_SECONDS, TimeUnit.SECONDS).ledger() == 978;
+    }
+
+    public void ledgersAndAccountsAreReadAndOpenedByName() throws Exception {
+        CompletableFuture<List<Declaration>> ledgers = client.async().ledgers();
+        answer("GET /v1/ledgers", """
+                {"ledgers": [{"name": "eur", "number": 978}]}""");
+        assert ledgers.get(PATIENCE_SECONDS, TimeUnit.SECONDS).get(0).number() == 978;
+
+        CompletableFuture<Created> opened = client.async().ledger(978).open("bank");
+        answer("PUT /v1/ledgers/978/accounts/bank", """
+                {"id": "9", "status": "exists"}""");
+        assert opened.get(PATIENCE_SECONDS, TimeUnit.SECONDS).id().intValue() == 9;
+
+        CompletableFuture<Account> account = client.async().ledger("eur").account("bank");
+        answer("GET /v1/ledgers/eur/accounts/bank", """
+                {"account": {"id": "9", "ledger": 978, "ledger_name": "eur", "name": "bank"}}""");
+        assert account.get(PATIENCE_SECONDS, TimeUnit.SECONDS).id().intValue() == 9;
+    }
+
+    public void aNamedWriteCancelledAfterItWasSentIsUnknown() throws Exception {
+        AsyncTransactions eur = client.async().ledger("eur");
+        CompletableFuture<StepResult> step = eur.captureAll("a");
+        next();
+        assert step.cancel(true);
+        assert error(step) instanceof OutcomeUnknown unknown && unknown.transactionId().equals("a");
+        CompletableFuture<Created> opened = eur.open("bank");
+        next();
+        assert opened.cancel(true);
+        assert error(opened) instanceof OutcomeUnknown;
+    }
+
+    public void aNameThatIsMissingNumericOrUnsafeInAPathIsRefused() throws Exception {
+        List<Consumer<String>> uses = List.of(
+                name -> client.ledger(name),
+                name -> client.ledger("eur").account(name),
+                name -> client.ledger("eur").open(name),
+                name -> Item.of("", 5).to(name),
+                name -> Item.of("", 5).withKind(name),
+                name -> Source.of(name),
+                name -> Split.rest("fees", name),
+                name -> Condition.maxDebits(name, 5));
+        for (String name : new String[] {null, "", "7", "..", "a/../b", "a?b", "wallet:%2F", "wallet:é"}) {
+            for (Consumer<String> use : uses) {
+                assert error(CompletableFuture.runAsync(() -> use.accept(name))) instanceof InvalidRequest : name;
+            }
+        }
+        Source both = new Source(BigInteger.ONE, null, false, "bank");
+        List<Item> items = List.of(Item.of("", 5).from(both));
+        assert error(client.async().ledger("eur").pay("a", items)) instanceof InvalidRequest;
+        assert requests.isEmpty();
+    }
+
     public void aMalformedOrMisplacedConditionIsRefusedByName() throws Exception {
         BigInteger one = BigInteger.ONE;
         Map<String, Condition> conditions = Map.of(
-                "account_id", Condition.maxCredits(null, 5),
+                "account_id", Condition.maxCredits((BigInteger) null, 5),
                 "min_balance", Condition.minBalance(one, one.shiftLeft(128).negate()),
                 "max_debits", Condition.maxDebits(one, -1),
                 "unchanged.debits_pending", Condition.unchanged(Account.builder(one).build()));
@@ -528,6 +603,17 @@ final class ClientTest {
         HttpExchange request = next();
         assert request.getRequestURI().getPath().equals("/v1/transfers/" + id) : request.getRequestURI();
         return request;
+    }
+
+    /** Responds with the JSON to the next request, which must have this method and path. */
+    private void answer(String methodAndPath, String json) throws Exception {
+        HttpExchange request = next();
+        String found = request.getRequestMethod() + " " + request.getRequestURI().getPath();
+        assert found.equals(methodAndPath) : found;
+        request.getRequestBody().readAllBytes();
+        request.sendResponseHeaders(200, json.getBytes().length);
+        request.getResponseBody().write(json.getBytes());
+        request.close();
     }
 
     /** Responds that all transfers of the request were created. */
