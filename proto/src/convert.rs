@@ -42,6 +42,6 @@ pub use reply::{
 };
 pub use request::{accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire};
 pub(crate) use request::{check_amount_set, check_times};
+pub use step::{named_steps, steps, steps_to_wire, submitted_steps, unpack_submitted_steps};
 pub(crate) use step::{portion, selection};
-pub use step::{steps, steps_to_wire, submitted_steps};
 pub use transaction::transaction_reply;

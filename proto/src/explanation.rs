@@ -3,7 +3,7 @@
 //! The HTTP API, the Rust library and the command line all show this sentence, and the other libraries repeat it from
 //! the HTTP API. It isn't stored, so its wording may change in any release.
 
-use jangbu_ledger::{AccountId, Breach, Measure, StepRefusal, StepStatus as Status};
+use jangbu_ledger::{Breach, Measure, StepRefusal, StepStatus as Status};
 
 use crate::json::format_time;
 
@@ -15,7 +15,15 @@ const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 /// For example: "the total debits of account 2 would have gone from 0 to 35000, above the limit of 10000
 /// (above_max_debits at 2027-01-05T14:02:07Z)".
 pub fn explain_refusal(refusal: &StepRefusal) -> String {
-    let reason = match (refusal.account_id, &refusal.breach, Measure::limited_by(refusal.cause)) {
+    sentence(refusal, "")
+}
+
+fn sentence(refusal: &StepRefusal, account_name: &str) -> String {
+    let account = match account_name {
+        "" => refusal.account_id.map(|id| id.to_string()),
+        name => Some(format!("`{name}`")),
+    };
+    let reason = match (account.as_deref(), &refusal.breach, Measure::limited_by(refusal.cause)) {
         (Some(account), Some(breach), Some(measure)) => breach_reason(account, breach, measure),
         (Some(account), _, _) => account_reason(refusal.cause, account),
         (None, _, _) => step_reason(refusal.cause).to_owned(),
@@ -34,14 +42,19 @@ pub fn explain_refusal(refusal: &StepRefusal) -> String {
 /// Explains the refusal in a result with this status. With `attempt_already_refused`, the sentence says that the
 /// refusal is another request's, because its numbers don't describe the caller's step.
 pub fn explain_result(status: Status, refusal: &StepRefusal) -> String {
-    let explanation = explain_refusal(refusal);
+    explain_with_name(status, refusal, "")
+}
+
+/// Explains a refusal as [`explain_result`] does, but calls its account by `account_name` unless that is empty.
+pub fn explain_with_name(status: Status, refusal: &StepRefusal, account_name: &str) -> String {
+    let explanation = sentence(refusal, account_name);
     match status {
         Status::AttemptAlreadyRefused => format!("an earlier, different request was refused because {explanation}"),
         _ => explanation,
     }
 }
 
-fn breach_reason(account: AccountId, breach: &Breach, measure: Measure) -> String {
+fn breach_reason(account: &str, breach: &Breach, measure: Measure) -> String {
     let Breach { limit, before, after } = breach;
     let value = match measure {
         Measure::AvailableBalance => "the available balance",
@@ -57,7 +70,7 @@ fn breach_reason(account: AccountId, breach: &Breach, measure: Measure) -> Strin
 }
 
 /// Explains a refusal that names an account, but has no numbers.
-fn account_reason(cause: Status, account: AccountId) -> String {
+fn account_reason(cause: Status, account: &str) -> String {
     let problem = match cause {
         Status::AccountChanged => "no longer had the balances that the `unchanged` condition requires",
         Status::AccountNotFound => "didn't exist in this ledger",
@@ -106,7 +119,7 @@ fn step_reason(cause: Status) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{Fingerprint, Name};
+    use jangbu_ledger::{AccountId, Fingerprint, Name};
 
     use super::*;
 
@@ -159,7 +172,7 @@ mod tests {
         let stored_causes = Status::ALL.iter().skip_while(|status| **status != Status::Skipped);
         for &cause in stored_causes.filter(|status| **status != Status::Created) {
             let is_explained = Measure::limited_by(cause).is_some()
-                || account_reason(cause, AccountId(2)) != account_reason(Status::Unknown(0), AccountId(2))
+                || account_reason(cause, "2") != account_reason(Status::Unknown(0), "2")
                 || step_reason(cause) != step_reason(Status::Unknown(0));
             assert!(is_explained, "{cause}");
         }

@@ -11,15 +11,18 @@
 //!
 //! Not here: what the rules of the ledger check. An id of zero passes, and gets a status.
 
+mod declaration;
 mod read;
 mod step;
 mod transaction;
 mod value;
 mod write;
 
+pub use declaration::DeclarationView;
 pub use read::{ACCOUNT_FIELDS, TRANSFER_FIELDS, read_account, read_accounts, read_ids, read_transfer, read_transfers};
-pub use step::{StepRoute, read_step, read_steps};
+pub use step::{StepRoute, read_named_step, read_named_steps, read_step, read_steps};
 pub use transaction::{BookedStepView, ItemView, StepRefusalView, StepResultView, TransactionView};
+pub(crate) use value::shortened;
 pub use value::{format_time, parse_id, parse_number, parse_time, parse_time_bound};
 pub use write::{
     AccountView, BalanceAtView, BalanceView, ChangeEventView, LegView, PendingView, TransferView, difference,

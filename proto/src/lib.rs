@@ -6,6 +6,8 @@
 //! codec                decodes gRPC messages, after counting their lists
 //! convert              messages to ledger types and back
 //! json                 the same records in JSON
+//! chart                the declarations of ledgers
+//! names                resolves the names in a request to numbers
 //! request              a client's request, packed and summarised
 //! batch                the body of a log entry, and its replies
 //! entry                a log entry, on disk and between replicas
@@ -36,6 +38,7 @@ mod explanation;
 pub mod identity;
 pub mod json;
 mod malformed;
+pub mod names;
 pub mod phrases;
 mod quota;
 mod reader;
@@ -48,7 +51,7 @@ mod uint128;
 use std::time::Duration;
 
 pub use codec::steps::ELEMENTS_MAX as STEP_ELEMENTS_MAX;
-pub use explanation::{explain_refusal, explain_result};
+pub use explanation::{explain_refusal, explain_result, explain_with_name};
 pub use malformed::Malformed;
 pub use secret::Secret;
 
@@ -57,7 +60,7 @@ pub use secret::Secret;
 pub const CLIENT_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The largest reply message: 8,189 change events take up to 4 MiB without text, and 14 MiB as legs with the
-/// longest texts and names.
+/// longest texts or authors. The node shortens a page of events whose declared names wouldn't fit.
 pub const CLIENT_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The largest message between nodes: several full entries in one append.

@@ -1,9 +1,12 @@
 //! Converts the conditions of a step to their messages and back.
 
-use jangbu_ledger::{AccountId, Amount, Balances, Condition, Requirement, SignedAmount};
+use jangbu_ledger::{Amount, Balances, Condition, Requirement, SignedAmount};
 
-use super::number::{optional_u128, u128_from_wire, u128_to_wire, uint128};
-use crate::{Malformed, jangbu::v1};
+use super::{
+    number::{optional_u128, u128_from_wire, u128_to_wire, uint128},
+    record::read_account_id,
+};
+use crate::{Malformed, jangbu::v1, names::Resolver};
 
 /// The fields of a condition that are alternatives, as gRPC and JSON have them.
 pub(crate) struct RequirementFields {
@@ -39,7 +42,7 @@ impl RequirementFields {
     }
 }
 
-pub(super) fn read_condition(wire: &v1::Condition) -> Result<Condition, Malformed> {
+pub(super) fn read_condition(wire: &v1::Condition, names: &mut Resolver<'_>) -> Result<Condition, Malformed> {
     let fields = RequirementFields {
         min_balance: wire.min_balance.as_ref().map(read_signed_amount),
         max_balance: wire.max_balance.as_ref().map(read_signed_amount),
@@ -47,7 +50,8 @@ pub(super) fn read_condition(wire: &v1::Condition) -> Result<Condition, Malforme
         max_credits: optional_u128(wire.max_credits).map(Amount),
         unchanged: wire.unchanged.as_ref().map(read_balances),
     };
-    Ok(Condition::new(AccountId(u128_from_wire(&wire.account_id)), fields.into_requirement()?))
+    let account_id = read_account_id(wire.account_id, &wire.account_name, names)?;
+    Ok(Condition::new(account_id, fields.into_requirement()?))
 }
 
 pub(super) fn read_signed_amount(wire: &v1::SignedAmount) -> SignedAmount {

@@ -7,7 +7,7 @@ use jangbu_ledger::{
 };
 
 use super::number::{enum_from_wire, optional_u128, u16_from_wire, u128_from_wire, u128_to_wire, uint128};
-use crate::{Malformed, jangbu::v1};
+use crate::{Malformed, jangbu::v1, names::Resolver};
 
 /// Decodes an account. Fails if its code or flags exceed 16 bits, or if its text is invalid.
 pub fn account_from_wire(account: &v1::Account) -> Result<Account, Malformed> {
@@ -50,6 +50,7 @@ pub fn account_to_wire(account: &Account) -> v1::Account {
         reference: account.text.reference().to_owned(),
         memo: account.text.memo().to_owned(),
         author: account.author.as_str().to_owned(),
+        names: None,
     }
 }
 
@@ -118,6 +119,7 @@ pub fn transfer_to_wire(transfer: &Transfer) -> v1::Transfer {
         reference: transfer.text.reference().to_owned(),
         memo: transfer.text.memo().to_owned(),
         leg: transfer.text.leg().map(leg_to_wire),
+        names: None,
     }
 }
 
@@ -159,6 +161,21 @@ pub(super) fn leg_to_wire(leg: &Leg) -> Box<v1::Leg> {
 /// Decodes the id of a transaction or a refund, or the name of an item. `field` is the path for an error.
 pub fn name_from_wire(field: &str, name: &str) -> Result<Name, Malformed> {
     Name::new(name).map_err(|reason| Malformed::new(field, reason))
+}
+
+/// Decodes the account of a source, a split or a condition, which has either an id or a name.
+#[inline]
+pub(super) fn read_account_id(
+    id: Option<v1::Uint128>,
+    name: &str,
+    names: &mut Resolver<'_>,
+) -> Result<AccountId, Malformed> {
+    let resolved = match id {
+        _ if name.is_empty() => return Ok(AccountId(u128_from_wire(&id))),
+        Some(_) => Err("must not be set together with `account_id`".to_owned()),
+        None => names.account(name),
+    };
+    resolved.map_err(|reason| Malformed::new("account_name", reason))
 }
 
 pub(super) fn fingerprint_from_wire(field: &str, bytes: &[u8]) -> Result<Fingerprint, Malformed> {

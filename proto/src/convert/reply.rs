@@ -393,7 +393,7 @@ pub fn change_events(reply: &v1::GetChangeEventsReply) -> Result<ChangeEvents, M
 pub(crate) fn read_list<W, T>(
     list: &str,
     wire: &[W],
-    read: impl Fn(&W) -> Result<T, Malformed>,
+    mut read: impl FnMut(&W) -> Result<T, Malformed>,
 ) -> Result<Vec<T>, Malformed> {
     let read = |(index, item)| read(item).map_err(|malformed| malformed.within(&format!("{list}[{index}]")));
     wire.iter().enumerate().map(read).collect()

@@ -6,31 +6,45 @@
 //! Not here: unknown fields and the lengths of lists (`codec/steps.rs`), replies (`transaction.rs`).
 
 use jangbu_ledger::{
-    AccountId, Action, Amount, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step, Text,
+    AccountId, Action, Amount, Item, ItemAmount, Name, Portion, RefundItem, Selection, Source, Split, Step, Text,
 };
 
 use super::{
     condition::{condition_to_wire, read_condition},
-    number::{optional_u128, u16_from_wire, u128_from_wire, u128_to_wire, uint128},
-    record::name_from_wire,
+    number::{optional_u128, u16_from_wire, u128_to_wire, uint128},
+    record::{name_from_wire, read_account_id},
     reply::read_list,
 };
 use crate::{
     Malformed,
     jangbu::v1::{self, step},
+    names::Resolver,
 };
 
-/// Decodes the steps of a request. [`PackedRequest::of_steps`](crate::request::PackedRequest::of_steps) validates them.
+/// Decodes a request without names, as [`named_steps`] does.
 pub fn steps(request: &v1::CreateTransactionStepsRequest) -> Result<Vec<Step>, Malformed> {
-    read_list("steps", &request.steps, |step| Step::try_from(step))
+    named_steps(request, &mut Resolver::default())
 }
 
-/// Decodes the steps of a request on the `Submit` stream. Fails if the request also has an operation, records or texts.
+/// Decodes the steps of a request. [`PackedRequest::of_steps`](crate::request::PackedRequest::of_steps) validates them.
+pub fn named_steps(
+    request: &v1::CreateTransactionStepsRequest,
+    names: &mut Resolver<'_>,
+) -> Result<Vec<Step>, Malformed> {
+    read_list("steps", &request.steps, |step| read_step(step, names))
+}
+
+/// Decodes the steps of a request on the `Submit` stream, which must not have names.
 pub fn submitted_steps(request: v1::SubmitRequest) -> Result<Vec<Step>, Malformed> {
+    steps(&unpack_submitted_steps(request)?)
+}
+
+/// Returns the steps of a request on the `Submit` stream. Fails if the request also has an operation, records or texts.
+pub fn unpack_submitted_steps(request: v1::SubmitRequest) -> Result<v1::CreateTransactionStepsRequest, Malformed> {
     if request.operation != 0 || !request.records.is_empty() || !request.texts.is_empty() {
         return Err(Malformed::new("steps", "must not be set together with `operation`, `records` or `texts`"));
     }
-    steps(&request.steps.unwrap_or_default())
+    Ok(request.steps.unwrap_or_default())
 }
 
 pub fn steps_to_wire(steps: &[Step]) -> v1::CreateTransactionStepsRequest {
@@ -41,31 +55,37 @@ impl TryFrom<&v1::Step> for Step {
     type Error = Malformed;
 
     fn try_from(wire: &v1::Step) -> Result<Step, Malformed> {
-        let Some(action) = &wire.action else {
-            return Err(Malformed::new("action", "is missing; set one of pay, hold, capture, void or refund"));
-        };
-        Ok(Step {
-            ledger: wire.ledger,
-            transaction_id: name_from_wire("transaction_id", &wire.transaction_id)?,
-            action: read_action(action)?,
-            attempt: u16_from_wire("attempt", wire.attempt.unwrap_or(1))?,
-            effective_at: wire.effective_at,
-            text: Text::new(&wire.reference, &wire.memo)?,
-            conditions: read_list("conditions", &wire.conditions, read_condition)?,
-            linked: wire.linked,
-            include_legs: wire.include_legs,
-        })
+        read_step(wire, &mut Resolver::default())
     }
 }
 
-fn read_action(wire: &step::Action) -> Result<Action, Malformed> {
+fn read_step(wire: &v1::Step, names: &mut Resolver<'_>) -> Result<Step, Malformed> {
+    let Some(action) = &wire.action else {
+        return Err(Malformed::new("action", "is missing; set one of pay, hold, capture, void or refund"));
+    };
+    let ledger = names.select_ledger(wire.ledger, &wire.ledger_name);
+    Ok(Step {
+        ledger: ledger.map_err(|reason| Malformed::new("ledger_name", reason))?,
+        transaction_id: name_from_wire("transaction_id", &wire.transaction_id)?,
+        action: read_action(action, names)?,
+        attempt: u16_from_wire("attempt", wire.attempt.unwrap_or(1))?,
+        effective_at: wire.effective_at,
+        text: Text::new(&wire.reference, &wire.memo)?,
+        conditions: read_list("conditions", &wire.conditions, |condition| read_condition(condition, names))?,
+        linked: wire.linked,
+        include_legs: wire.include_legs,
+    })
+}
+
+fn read_action(wire: &step::Action, names: &mut Resolver<'_>) -> Result<Action, Malformed> {
+    let item = |item: &v1::Item| read_item(item, names);
     Ok(match wire {
-        step::Action::Pay(pay) => Action::Pay { items: read_list("items", &pay.items, read_item)? },
+        step::Action::Pay(pay) => Action::Pay { items: read_list("items", &pay.items, item)? },
         step::Action::Hold(hold) => {
-            Action::Hold { items: read_list("items", &hold.items, read_item)?, timeout: hold.timeout }
+            Action::Hold { items: read_list("items", &hold.items, item)?, timeout: hold.timeout }
         }
         step::Action::Capture(capture) => {
-            let items = read_list("items", &capture.items, read_item)?;
+            let items = read_list("items", &capture.items, item)?;
             Action::Capture { items: selection(items, capture.all)? }
         }
         step::Action::Void(_) => Action::Void,
@@ -87,15 +107,29 @@ pub(crate) fn selection<T>(items: Vec<T>, all: bool) -> Result<Selection<T>, Mal
     }
 }
 
-fn read_item(wire: &v1::Item) -> Result<Item, Malformed> {
+fn read_item(wire: &v1::Item, names: &mut Resolver<'_>) -> Result<Item, Malformed> {
+    let name = name_from_wire("name", &wire.name)?;
+    let code = wire.code.map(|code| u16_from_wire("code", code)).transpose()?;
     Ok(Item {
-        name: name_from_wire("name", &wire.name)?,
         amount: read_amount(wire.amount, wire.all)?,
-        code: wire.code.map(|code| u16_from_wire("code", code)).transpose()?,
-        to: optional_u128(wire.to).map(AccountId),
-        sources: wire.sources.iter().map(read_source).collect(),
-        splits: read_list("splits", &wire.splits, read_split)?,
+        to: read_payee(wire, names).map_err(|reason| Malformed::new("to_name", reason))?,
+        code: names.leg_code(code, unless_empty(&wire.kind), !wire.to_name.is_empty(), &name)?,
+        sources: read_list("sources", &wire.sources, |source| read_source(source, names))?,
+        splits: read_list("splits", &wire.splits, |split| read_split(split, &name, names))?,
+        name,
     })
+}
+
+fn read_payee(wire: &v1::Item, names: &mut Resolver<'_>) -> Result<Option<AccountId>, String> {
+    match (optional_u128(wire.to), unless_empty(&wire.to_name)) {
+        (id, None) => Ok(id.map(AccountId)),
+        (None, Some(name)) => names.account(name).map(Some),
+        (Some(_), Some(_)) => Err("must not be set together with `to`".to_owned()),
+    }
+}
+
+fn unless_empty(text: &str) -> Option<&str> {
+    if text.is_empty() { None } else { Some(text) }
 }
 
 fn read_refund_item(wire: &v1::RefundItem) -> Result<RefundItem, Malformed> {
@@ -111,18 +145,22 @@ fn read_amount(amount: Option<v1::Uint128>, all: bool) -> Result<ItemAmount, Mal
     }
 }
 
-fn read_source(wire: &v1::Source) -> Source {
-    Source {
-        account_id: AccountId(u128_from_wire(&wire.account_id)),
+fn read_source(wire: &v1::Source, names: &mut Resolver<'_>) -> Result<Source, Malformed> {
+    Ok(Source {
+        account_id: read_account_id(wire.account_id, &wire.account_name, names)?,
         max: optional_u128(wire.max).map(Amount),
         up_to_balance: wire.up_to_balance,
-    }
+    })
 }
 
-fn read_split(wire: &v1::Split) -> Result<Split, Malformed> {
+fn read_split(wire: &v1::Split, item: &Name, names: &mut Resolver<'_>) -> Result<Split, Malformed> {
+    let account_id = read_account_id(wire.account_id, &wire.account_name, names)?;
+    let code = if wire.code == 0 { None } else { Some(u16_from_wire("code", wire.code)?) };
+    let code = names.leg_code(code, unless_empty(&wire.kind), !wire.account_name.is_empty(), item)?;
+    // The step's validation refuses the code 0.
     Ok(Split {
-        account_id: AccountId(u128_from_wire(&wire.account_id)),
-        code: u16_from_wire("code", wire.code)?,
+        account_id,
+        code: code.unwrap_or(0),
         portion: portion(optional_u128(wire.amount), wire.share, wire.rest)?,
     })
 }
@@ -152,6 +190,7 @@ impl From<&Step> for v1::Step {
             conditions: step.conditions.iter().map(condition_to_wire).collect(),
             linked: step.linked,
             include_legs: step.include_legs,
+            ledger_name: String::new(),
         }
     }
 }
@@ -185,6 +224,8 @@ fn item_to_wire(item: &Item) -> v1::Item {
         to: item.to.map(|to| uint128(to.0)),
         sources: item.sources.iter().map(source_to_wire).collect(),
         splits: item.splits.iter().map(split_to_wire).collect(),
+        to_name: String::new(),
+        kind: String::new(),
     }
 }
 
@@ -208,6 +249,7 @@ fn source_to_wire(source: &Source) -> v1::Source {
         account_id: u128_to_wire(source.account_id.0),
         max: source.max.map(|max| uint128(max.0)),
         up_to_balance: source.up_to_balance,
+        account_name: String::new(),
     }
 }
 

@@ -71,6 +71,7 @@ impl From<&StepRefusal> for v1::StepRefusal {
             limit: breach.map(|breach| signed_amount_to_wire(breach.limit)),
             before: breach.map(|breach| signed_amount_to_wire(breach.before)),
             after: breach.map(|breach| signed_amount_to_wire(breach.after)),
+            account_name: String::new(),
         }
     }
 }

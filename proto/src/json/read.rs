@@ -219,25 +219,26 @@ impl Refusal {
     }
 }
 
-/// An element of a list, or a whole body: an account, a transfer, a step or an id.
-pub(super) trait Item: Sized {
+/// An element of a list, or a whole body: an account, a transfer, a step or an id. `C` is the context that the
+/// elements of a list share.
+pub(super) trait Item<C = ()>: Sized {
     /// The most elements of one list.
     const COUNT_MAX: usize = EVENTS_MAX;
 
-    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal) -> Result<Self, D::Error>;
+    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal, context: &mut C) -> Result<Self, D::Error>;
 }
 
 struct Id(u128);
 
 impl Item for Id {
-    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal) -> Result<Self, D::Error> {
+    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal, _context: &mut ()) -> Result<Self, D::Error> {
         let id = Value::deserialize(json)?.id();
         id.map(Id).map_err(|reason| refusal.raise(Malformed::new("", reason)))
     }
 }
 
 impl<R: Record> Item for R {
-    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal) -> Result<Self, D::Error> {
+    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal, _context: &mut ()) -> Result<Self, D::Error> {
         json.deserialize_map(RecordVisitor { refusal, record: PhantomData })
     }
 }
@@ -273,13 +274,14 @@ impl<'de, R: Record> Visitor<'de> for RecordVisitor<'_, R> {
 }
 
 /// Reads an object whose only field is a list.
-struct BodyVisitor<'r, T> {
+struct BodyVisitor<'r, T, C> {
     list: &'static str,
     refusal: &'r Refusal,
+    context: &'r mut C,
     items: PhantomData<T>,
 }
 
-impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
+impl<'de, T: Item<C>, C> Visitor<'de> for BodyVisitor<'_, T, C> {
     type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -287,7 +289,7 @@ impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Vec<T>, A::Error> {
-        let Self { list, refusal, .. } = self;
+        let Self { list, refusal, context, .. } = self;
         let mut items = None;
         while let Some(Value::Text(field)) = fields.next_key()? {
             if field != list {
@@ -296,7 +298,8 @@ impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
             if items.is_some() {
                 return Err(refusal.raise(Malformed::new(list, "is specified more than once")));
             }
-            items = Some(fields.next_value_seed(ListSeed { list, refusal, items: PhantomData })?);
+            items =
+                Some(fields.next_value_seed(ListSeed { list, refusal, context: &mut *context, items: PhantomData })?);
         }
         let items: Vec<T> = items.unwrap_or_default();
         if items.is_empty() {
@@ -309,13 +312,14 @@ impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
 }
 
 /// Reads a list of at most [`Item::COUNT_MAX`] items, and adds an item's index to the path of its error.
-struct ListSeed<'r, T> {
+struct ListSeed<'r, T, C> {
     list: &'static str,
     refusal: &'r Refusal,
+    context: &'r mut C,
     items: PhantomData<T>,
 }
 
-impl<'de, T: Item> DeserializeSeed<'de> for ListSeed<'_, T> {
+impl<'de, T: Item<C>, C> DeserializeSeed<'de> for ListSeed<'_, T, C> {
     type Value = Vec<T>;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Vec<T>, D::Error> {
@@ -323,7 +327,7 @@ impl<'de, T: Item> DeserializeSeed<'de> for ListSeed<'_, T> {
     }
 }
 
-impl<'de, T: Item> Visitor<'de> for ListSeed<'_, T> {
+impl<'de, T: Item<C>, C> Visitor<'de> for ListSeed<'_, T, C> {
     type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -331,10 +335,10 @@ impl<'de, T: Item> Visitor<'de> for ListSeed<'_, T> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<T>, A::Error> {
-        let Self { list, refusal, .. } = self;
+        let Self { list, refusal, context, .. } = self;
         let mut items = Vec::new();
         loop {
-            let item = elements.next_element_seed(ItemSeed { refusal, item: PhantomData });
+            let item = elements.next_element_seed(ItemSeed { refusal, context: &mut *context, item: PhantomData });
             if item.is_err() {
                 refusal.within(list, items.len());
             }
@@ -351,25 +355,34 @@ impl<'de, T: Item> Visitor<'de> for ListSeed<'_, T> {
 }
 
 /// Reads one element of a list.
-struct ItemSeed<'r, T> {
+struct ItemSeed<'r, T, C> {
     refusal: &'r Refusal,
+    context: &'r mut C,
     item: PhantomData<T>,
 }
 
-impl<'de, T: Item> DeserializeSeed<'de> for ItemSeed<'_, T> {
+impl<'de, T: Item<C>, C> DeserializeSeed<'de> for ItemSeed<'_, T, C> {
     type Value = T;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<T, D::Error> {
-        T::read(json, self.refusal)
+        T::read(json, self.refusal, self.context)
     }
 }
 
 fn read_item<T: Item>(body: &[u8]) -> Result<T, Malformed> {
-    read(body, |json, refusal| T::read(json, refusal))
+    read(body, |json, refusal| T::read(json, refusal, &mut ()))
 }
 
-pub(super) fn read_list<T: Item>(body: &[u8], list: &'static str) -> Result<Vec<T>, Malformed> {
-    read(body, |json, refusal| json.deserialize_map(BodyVisitor { list, refusal, items: PhantomData }))
+fn read_list<T: Item>(body: &[u8], list: &'static str) -> Result<Vec<T>, Malformed> {
+    read_list_with(body, list, &mut ())
+}
+
+pub(super) fn read_list_with<T: Item<C>, C>(
+    body: &[u8],
+    list: &'static str,
+    context: &mut C,
+) -> Result<Vec<T>, Malformed> {
+    read(body, |json, refusal| json.deserialize_map(BodyVisitor { list, refusal, context, items: PhantomData }))
 }
 
 type Json<'de> = serde_json::Deserializer<serde_json::de::SliceRead<'de>>;

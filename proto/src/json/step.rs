@@ -20,7 +20,7 @@ use super::{
     read::{self, Refusal},
     value::{Value, parse_number},
 };
-use crate::{Malformed, convert, jangbu::v1};
+use crate::{Malformed, chart::is_account_name, convert, jangbu::v1, names::Resolver};
 
 /// Which step of a transaction a URL names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +49,7 @@ const LISTED_STEP_FIELDS: &[&str] = &[
     "memo",
     "linked",
     "include_legs",
+    "ledger_name",
 ];
 
 /// The fields that only some kinds of steps may have, each with those kinds.
@@ -75,8 +76,20 @@ impl StepRoute {
     }
 }
 
-/// Reads one step, whose key is given beside the body. The body of a void may be empty.
+/// Reads one step without names, as [`read_named_step`] does.
 pub fn read_step(ledger: u32, transaction_id: Name, route: StepRoute, body: &[u8]) -> Result<Step, Malformed> {
+    read_named_step(ledger, transaction_id, route, body, &mut Resolver::default())
+}
+
+/// Reads one step, whose key is given beside the body. The body of a void may be empty.
+pub fn read_named_step(
+    ledger: u32,
+    transaction_id: Name,
+    route: StepRoute,
+    body: &[u8],
+    names: &mut Resolver<'_>,
+) -> Result<Step, Malformed> {
+    names.select_ledger(ledger, "").map_err(|reason| Malformed::new("ledger", reason))?;
     let body: &[u8] = if body.is_empty() && route == StepRoute::Void { b"{}" } else { body };
     let tree = read::read(body, |json, refusal| Tree::parse(json, refusal)).map_err(of_body)?;
     let fields = tree.object(route.fields()).map_err(of_body)?;
@@ -87,8 +100,8 @@ pub fn read_step(ledger: u32, transaction_id: Name, route: StepRoute, body: &[u8
         StepRoute::Void => (StepKind::Void, Name::EMPTY),
         StepRoute::Refund(refund_id) => (StepKind::Refund, refund_id),
     };
-    let action = read_action(&fields, kind, refund_id)?;
-    complete(Step::new(ledger, transaction_id, action), &fields)
+    let action = read_action(&fields, kind, refund_id, names)?;
+    complete(Step::new(ledger, transaction_id, action), &fields, names)
 }
 
 /// Gives the path `body` to an error that names no field.
@@ -96,23 +109,28 @@ fn of_body(malformed: Malformed) -> Malformed {
     if malformed.field.is_empty() { malformed.within("body") } else { malformed }
 }
 
-/// Reads `{"steps": […]}`, with 1 to [`STEPS_MAX`] steps.
+/// Reads steps without names, as [`read_named_steps`] does.
 pub fn read_steps(body: &[u8]) -> Result<Vec<Step>, Malformed> {
-    read::read_list(body, "steps")
+    read_named_steps(body, &mut Resolver::default())
 }
 
-impl read::Item for Step {
+/// Reads `{"steps": […]}`, with 1 to [`STEPS_MAX`] steps.
+pub fn read_named_steps(body: &[u8], names: &mut Resolver<'_>) -> Result<Vec<Step>, Malformed> {
+    read::read_list_with(body, "steps", names)
+}
+
+impl<'a> read::Item<Resolver<'a>> for Step {
     const COUNT_MAX: usize = STEPS_MAX;
 
-    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal) -> Result<Step, D::Error> {
+    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal, names: &mut Resolver<'a>) -> Result<Step, D::Error> {
         let tree = Tree::parse(json, refusal)?;
-        read_listed_step(&tree).map_err(|malformed| refusal.raise(malformed))
+        read_listed_step(&tree, names).map_err(|malformed| refusal.raise(malformed))
     }
 }
 
-fn read_listed_step(tree: &Tree<'_>) -> Result<Step, Malformed> {
+fn read_listed_step(tree: &Tree<'_>, names: &mut Resolver<'_>) -> Result<Step, Malformed> {
     let fields = tree.object(LISTED_STEP_FIELDS)?;
-    let ledger = fields.required("ledger", |value| value.number())?;
+    let ledger = read_ledger(&fields, names)?;
     let transaction_id = fields.required("transaction_id", name)?;
     let kind = fields.required("step", step_kind)?;
     for (field, kinds) in RESTRICTED_FIELDS {
@@ -122,17 +140,26 @@ fn read_listed_step(tree: &Tree<'_>) -> Result<Step, Malformed> {
     }
 
     let refund_id = fields.optional("refund_id", name)?.unwrap_or_default();
-    let action = read_action(&fields, kind, refund_id)?;
-    complete(Step::new(ledger, transaction_id, action), &fields)
+    let action = read_action(&fields, kind, refund_id, names)?;
+    complete(Step::new(ledger, transaction_id, action), &fields, names)
+}
+
+/// Returns the ledger of a step in a list, and selects it for the step's names.
+fn read_ledger(fields: &Object<'_>, names: &mut Resolver<'_>) -> Result<u32, Malformed> {
+    if !fields.has("ledger_name") {
+        return fields.required("ledger", |value| names.select_ledger(value.number()?, ""));
+    }
+    let number = fields.optional("ledger", |value| value.number())?.unwrap_or_default();
+    fields.required("ledger_name", |value| names.select_ledger(number, value.text()?))
 }
 
 /// Adds the fields that don't depend on the step's action, and validates the step.
-fn complete(mut step: Step, fields: &Object<'_>) -> Result<Step, Malformed> {
+fn complete(mut step: Step, fields: &Object<'_>, names: &mut Resolver<'_>) -> Result<Step, Malformed> {
     if let Some(attempt) = fields.optional("attempt", |value| value.number())? {
         step.attempt = attempt;
     }
     step.effective_at = fields.optional("effective_at", |value| value.time())?;
-    step.conditions = fields.list("conditions", read_condition)?;
+    step.conditions = fields.list("conditions", |tree| read_condition(tree, names))?;
     step.linked = fields.optional("linked", |value| value.boolean())?.unwrap_or(false);
     step.include_legs = fields.optional("include_legs", |value| value.boolean())?.unwrap_or(false);
 
@@ -144,14 +171,20 @@ fn complete(mut step: Step, fields: &Object<'_>) -> Result<Step, Malformed> {
     Ok(step)
 }
 
-fn read_action(fields: &Object<'_>, kind: StepKind, refund_id: Name) -> Result<Action, Malformed> {
+fn read_action(
+    fields: &Object<'_>,
+    kind: StepKind,
+    refund_id: Name,
+    names: &mut Resolver<'_>,
+) -> Result<Action, Malformed> {
+    let item = |tree: &Tree<'_>| read_item(tree, names);
     Ok(match kind {
-        StepKind::Pay => Action::Pay { items: fields.list("items", read_item)? },
+        StepKind::Pay => Action::Pay { items: fields.list("items", item)? },
         StepKind::Hold => {
             let timeout = fields.nested("hold", read_timeout)?.unwrap_or_default();
-            Action::Hold { items: fields.list("items", read_item)?, timeout }
+            Action::Hold { items: fields.list("items", item)?, timeout }
         }
-        StepKind::Capture => Action::Capture { items: read_selection(fields, read_item)? },
+        StepKind::Capture => Action::Capture { items: read_selection(fields, item)? },
         StepKind::Void => Action::Void,
         StepKind::Refund => Action::Refund { refund_id, items: read_selection(fields, read_refund_item)? },
     })
@@ -164,7 +197,7 @@ fn read_timeout(hold: &Tree<'_>) -> Result<u32, Malformed> {
 
 fn read_selection<T>(
     fields: &Object<'_>,
-    read: fn(&Tree<'_>) -> Result<T, Malformed>,
+    read: impl FnMut(&Tree<'_>) -> Result<T, Malformed>,
 ) -> Result<Selection<T>, Malformed> {
     let items = fields.list("items", read)?;
     // Unlike protobuf, JSON can have an empty list beside `all`.
@@ -174,16 +207,30 @@ fn read_selection<T>(
     convert::selection(items, is_chosen(fields, "all")?)
 }
 
-fn read_item(tree: &Tree<'_>) -> Result<Item, Malformed> {
-    let fields = tree.object(&["name", "amount", "code", "to", "sources", "splits"])?;
+fn read_item(tree: &Tree<'_>, names: &mut Resolver<'_>) -> Result<Item, Malformed> {
+    let fields = tree.object(&["name", "amount", "code", "to", "sources", "splits", "kind"])?;
+    let name = fields.optional("name", name)?.unwrap_or_default();
     Ok(Item {
-        name: fields.optional("name", name)?.unwrap_or_default(),
         amount: fields.required("amount", item_amount)?,
-        code: fields.optional("code", |value| value.number())?,
-        to: fields.optional("to", account_id)?,
-        sources: fields.list("sources", read_source)?,
-        splits: fields.list("splits", read_split)?,
+        to: fields.optional("to", |value| account_id(value, names))?,
+        code: read_code(&fields, "to", &name, names)?,
+        sources: fields.list("sources", |tree| read_source(tree, names))?,
+        splits: fields.list("splits", |tree| read_split(tree, &name, names))?,
+        name,
     })
+}
+
+/// Returns the code of an item or of one of its splits. `payee` is the field with the account that is paid.
+fn read_code(
+    fields: &Object<'_>,
+    payee: &str,
+    item: &Name,
+    names: &mut Resolver<'_>,
+) -> Result<Option<u16>, Malformed> {
+    let code = fields.optional("code", |value| value.number())?;
+    let kind = fields.optional("kind", |value| value.text().map(str::to_owned))?;
+    let is_payee_named = fields.optional(payee, |value| value.text().map(is_account_name))?.unwrap_or(false);
+    names.leg_code(code, kind.as_deref(), is_payee_named, item)
 }
 
 fn read_refund_item(tree: &Tree<'_>) -> Result<RefundItem, Malformed> {
@@ -192,30 +239,32 @@ fn read_refund_item(tree: &Tree<'_>) -> Result<RefundItem, Malformed> {
     Ok(RefundItem { name, amount: fields.required("amount", item_amount)? })
 }
 
-fn read_source(tree: &Tree<'_>) -> Result<Source, Malformed> {
+fn read_source(tree: &Tree<'_>, names: &mut Resolver<'_>) -> Result<Source, Malformed> {
     let fields = tree.object(&["account_id", "max", "up_to_balance"])?;
     Ok(Source {
-        account_id: fields.required("account_id", account_id)?,
+        account_id: fields.required("account_id", |value| account_id(value, names))?,
         max: fields.optional("max", amount)?,
         up_to_balance: fields.optional("up_to_balance", |value| value.boolean())?.unwrap_or_default(),
     })
 }
 
-fn read_split(tree: &Tree<'_>) -> Result<Split, Malformed> {
-    let fields = tree.object(&["account_id", "code", "amount", "share", "rest"])?;
+fn read_split(tree: &Tree<'_>, item: &Name, names: &mut Resolver<'_>) -> Result<Split, Malformed> {
+    let fields = tree.object(&["account_id", "code", "amount", "share", "rest", "kind"])?;
     let amount = fields.optional("amount", |value| value.decimal_string())?;
     let share = fields.optional("share", share)?;
+    let account_id = fields.required("account_id", |value| account_id(value, names))?;
+    let code = read_code(&fields, "account_id", item, names)?;
     Ok(Split {
-        account_id: fields.required("account_id", account_id)?,
-        code: fields.required("code", |value| value.number())?,
+        account_id,
+        code: code.ok_or_else(|| Malformed::new("code", "is missing"))?,
         portion: convert::portion(amount, share, is_chosen(&fields, "rest")?)?,
     })
 }
 
-fn read_condition(tree: &Tree<'_>) -> Result<Condition, Malformed> {
+fn read_condition(tree: &Tree<'_>, names: &mut Resolver<'_>) -> Result<Condition, Malformed> {
     let fields =
         tree.object(&["account_id", "min_balance", "max_balance", "max_debits", "max_credits", "unchanged"])?;
-    let account_id = fields.required("account_id", account_id)?;
+    let account_id = fields.required("account_id", |value| account_id(value, names))?;
     let alternatives = convert::RequirementFields {
         min_balance: fields.optional("min_balance", signed_amount)?,
         max_balance: fields.optional("max_balance", signed_amount)?,
@@ -249,8 +298,10 @@ fn name(value: &Value<'_>) -> Result<Name, String> {
     Ok(Name::new(value.text()?)?)
 }
 
-fn account_id(value: &Value<'_>) -> Result<AccountId, String> {
-    value.id().map(AccountId)
+/// Parses an account's id, or resolves its name.
+fn account_id(value: &Value<'_>, names: &mut Resolver<'_>) -> Result<AccountId, String> {
+    let text = value.text()?;
+    if is_account_name(text) { names.account(text) } else { value.id().map(AccountId) }
 }
 
 fn step_kind(value: &Value<'_>) -> Result<StepKind, String> {

@@ -1,12 +1,12 @@
 //! Serializes the results of steps, their refusals, and whole transactions to JSON.
 
 use jangbu_ledger::{
-    Amount, BookedStep, ItemTotal, Name, Step, StepRefusal, StepResult, Transaction, TransactionState,
+    Amount, BookedStep, ItemTotal, Name, Step, StepRefusal, StepResult, StepStatus, Transaction, TransactionState,
 };
 use serde::Serialize;
 
 use super::write::{TransferView, unless_empty};
-use crate::{explain_refusal, explain_result};
+use crate::explain_with_name;
 
 /// The JSON form of a step's result. It repeats the step's key.
 #[derive(Debug, Serialize)]
@@ -36,10 +36,6 @@ impl StepResultView {
             amount: amount.to_string(),
             refunded: None,
         };
-        let refusal_view = |refusal| StepRefusalView {
-            message: explain_result(result.status, refusal),
-            ..StepRefusalView::from(refusal)
-        };
         StepResultView {
             ledger: step.ledger,
             transaction_id: step.transaction_id.to_string(),
@@ -50,7 +46,7 @@ impl StepResultView {
             state: result.state.map(TransactionState::name),
             items: result.items.iter().map(item_view).collect(),
             legs: step.include_legs.then(|| result.legs.iter().map(TransferView::from).collect()),
-            refusal: result.refusal.as_ref().map(refusal_view),
+            refusal: result.refusal.as_ref().map(|refusal| StepRefusalView::new(result.status, refusal, String::new())),
         }
     }
 }
@@ -69,7 +65,7 @@ pub struct ItemView {
 #[derive(Debug, Serialize)]
 pub struct StepRefusalView {
     pub cause: &'static str,
-    /// The refusal [in one sentence](explain_refusal).
+    /// The refusal [in one sentence](crate::explain_refusal).
     pub message: String,
     pub timestamp: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,14 +84,23 @@ pub struct StepRefusalView {
     pub before: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub account_name: String,
 }
 
 impl From<&StepRefusal> for StepRefusalView {
     fn from(refusal: &StepRefusal) -> StepRefusalView {
+        StepRefusalView::new(refusal.cause, refusal, String::new())
+    }
+}
+
+impl StepRefusalView {
+    /// Returns the view of the refusal in a result with this status. `account_name` is empty if there is no name.
+    pub fn new(status: StepStatus, refusal: &StepRefusal, account_name: String) -> StepRefusalView {
         let breach = refusal.breach.as_deref();
         StepRefusalView {
             cause: refusal.cause.name(),
-            message: explain_refusal(refusal),
+            message: explain_with_name(status, refusal, &account_name),
             timestamp: refusal.timestamp.to_string(),
             attempt: if refusal.is_final() { None } else { Some(refusal.attempt) },
             next_attempt: refusal.next_attempt(),
@@ -105,6 +110,7 @@ impl From<&StepRefusal> for StepRefusalView {
             limit: breach.map(|breach| breach.limit.to_string()),
             before: breach.map(|breach| breach.before.to_string()),
             after: breach.map(|breach| breach.after.to_string()),
+            account_name,
         }
     }
 }

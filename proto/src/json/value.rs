@@ -221,7 +221,7 @@ pub fn format_time(time_ns: u64) -> String {
 }
 
 /// Returns the text, or only its start if it is long, for use in an error message.
-pub(super) fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 60;
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -3,7 +3,10 @@
 use jangbu_ledger::{Account, AccountBalance, AccountId, Author, EventKind, Leg, Name, PendingState, Transfer};
 use serde::Serialize;
 
-use crate::convert::{ChangeEvent, PendingOutcome, PostedBalance};
+use crate::{
+    convert::{ChangeEvent, PendingOutcome, PostedBalance},
+    jangbu::v1::{AccountNames, TransferNames},
+};
 
 /// The JSON form of an account.
 #[derive(Debug, Serialize)]
@@ -30,6 +33,19 @@ pub struct AccountView {
     /// The authenticated name that created the account. The accounts of a change event have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ledger_name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub kind: String,
+}
+
+impl AccountView {
+    /// Adds the names that the account has in its declared ledger.
+    pub fn with_names(self, AccountNames { ledger_name, name, kind }: AccountNames) -> AccountView {
+        AccountView { ledger_name, name, kind, ..self }
+    }
 }
 
 impl From<&Account> for AccountView {
@@ -52,6 +68,9 @@ impl From<&Account> for AccountView {
             reference: account.text.reference().to_owned(),
             memo: account.text.memo().to_owned(),
             author: author_name(&account.author),
+            ledger_name: String::new(),
+            name: String::new(),
+            kind: String::new(),
         }
     }
 }
@@ -137,6 +156,22 @@ pub struct TransferView {
     /// The transfer's place in its transaction, if a step booked it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leg: Option<Box<LegView>>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ledger_name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub kind: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub debit_account_name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub credit_account_name: String,
+}
+
+impl TransferView {
+    /// Adds the names that the transfer has in its declared ledger.
+    pub fn with_names(self, names: TransferNames) -> TransferView {
+        let TransferNames { ledger_name, kind, debit_account_name, credit_account_name } = names;
+        TransferView { ledger_name, kind, debit_account_name, credit_account_name, ..self }
+    }
 }
 
 impl From<&Transfer> for TransferView {
@@ -163,6 +198,10 @@ impl From<&Transfer> for TransferView {
             reference: transfer.text.reference().to_owned(),
             memo: transfer.text.memo().to_owned(),
             leg: transfer.text.leg().map(|leg| Box::new(leg.into())),
+            ledger_name: String::new(),
+            kind: String::new(),
+            debit_account_name: String::new(),
+            credit_account_name: String::new(),
         }
     }
 }

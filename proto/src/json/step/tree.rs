@@ -90,7 +90,11 @@ impl Object<'_> {
     }
 
     /// Reads each element of a list. An absent list is empty.
-    pub(super) fn list<T>(&self, name: &str, read: fn(&Tree<'_>) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
+    pub(super) fn list<T>(
+        &self,
+        name: &str,
+        read: impl FnMut(&Tree<'_>) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
         match self.get(name) {
             None => Ok(Vec::new()),
             Some(Tree::List(elements)) => read_list(name, elements, read),
