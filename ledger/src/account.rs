@@ -22,10 +22,11 @@ impl AccountId {
     pub const ZERO: AccountId = AccountId(0);
     pub const MAX: AccountId = AccountId(u128::MAX);
 
-    /// The high half of the ids that are kept free for accounts with names. It spells `JBNAME`.
+    /// The high half of the ids that were kept free before accounts had names. It spells `JBNAME`.
     const RESERVED_HIGH_HALF: u128 = 0x0000_4A42_4E41_4D45;
 
-    /// Returns whether the id is in the range that no caller may use.
+    /// Returns whether the id is in the range that no caller may use below cluster version 3. That range is a part of
+    /// the [range of named accounts](Self::is_in_named_range).
     pub fn is_reserved(self) -> bool {
         self.0 >> 64 == AccountId::RESERVED_HIGH_HALF
     }

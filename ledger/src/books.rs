@@ -99,6 +99,8 @@ pub struct Books {
     undo_changes: Vec<Change>,
     /// Whether a linked chain is open. Changes are logged for undoing only then.
     is_chain_open: bool,
+    /// Whether the rules for named accounts apply (`named.rs`).
+    has_names: bool,
 }
 
 /// The author of the current request.
@@ -184,6 +186,7 @@ impl Books {
             undo_accounts: Vec::new(),
             undo_changes: Vec::new(),
             is_chain_open: false,
+            has_names: true,
         }
     }
 
@@ -319,6 +322,19 @@ impl Books {
         self.loaded.transfer_timestamps.clear();
         self.loaded.refunded.clear();
         self.loaded.steps.clear();
+    }
+}
+
+/// The version of the rules.
+impl Books {
+    /// Sets whether the rules for named accounts apply to the following requests. They apply by default. The store
+    /// disables them below cluster version 3, where older binaries must compute the same results.
+    pub fn set_has_names(&mut self, has_names: bool) {
+        self.has_names = has_names;
+    }
+
+    pub(crate) fn has_names(&self) -> bool {
+        self.has_names
     }
 }
 

@@ -14,7 +14,8 @@
 #[path = "script_commands/steps.rs"]
 mod steps;
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,11 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const SECOND: u64 = 1_000_000_000;
 
 const SECRET: [u8; 16] = [1; 16];
+
+thread_local! {
+    /// The words from which named ids were parsed, because a hash can't be reversed for the output.
+    static NAMED_WORDS: RefCell<BTreeMap<u128, String>> = const { RefCell::new(BTreeMap::new()) };
+}
 
 #[test]
 fn each_script_gives_what_is_written_below_it() {
@@ -214,6 +220,11 @@ impl Script {
             "refunds" => words.each(|name| self.refunds(name))?,
             // find REFERENCE [ledger=N]: the accounts and transfers in the index of references.
             "find" => self.find(&mut words)?,
+            // names on, names off: whether the rules of cluster version 3 apply. They do by default.
+            "names" => {
+                self.books.set_has_names(words.word("on or off")? == "on");
+                String::new()
+            }
             "next_expiry" => self.books.next_expiry().map_or("nothing expires".to_owned(), show_time),
             unknown => return Err(format!("no command {unknown}").into()),
         };
@@ -678,10 +689,15 @@ fn show_text(line: &mut String, text: &Text) {
 }
 
 /// Parses a name into an id, whose bytes are the name's letters. `zero` and `max` are the lowest and the highest id,
-/// and `leg@5s` is the id of the leg with that timestamp.
+/// `leg@5s` is the id of the leg with that timestamp, and `bank@2` is the id of the name `bank` in ledger 2.
 fn id(word: &str) -> Result<u128> {
     if let Some(timestamp) = word.strip_prefix("leg@") {
         return Ok(TransferId::of_leg(time(timestamp)?).0);
+    }
+    if let Some((name, ledger)) = word.split_once('@') {
+        let id = AccountId::named(ledger.parse()?, name).0;
+        NAMED_WORDS.with_borrow_mut(|words| words.insert(id, word.to_owned()));
+        return Ok(id);
     }
     match word {
         "zero" => Ok(0),
@@ -695,6 +711,9 @@ fn id(word: &str) -> Result<u128> {
 fn name(id: u128) -> String {
     if TransferId(id).is_reserved() {
         return format!("leg@{}", show_time(id as u64));
+    }
+    if let Some(word) = NAMED_WORDS.with_borrow(|words| words.get(&id).cloned()) {
+        return word;
     }
     id.to_be_bytes().into_iter().skip_while(|letter| *letter == 0).map(char::from).collect()
 }

@@ -75,6 +75,7 @@ pub(crate) const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/Audit", AUDIT),
     ("/cluster.v1.Operator/ChangeSuspension", OPERATE),
     ("/cluster.v1.Operator/CreateToken", GRANT),
+    ("/cluster.v1.Operator/DeclareLedger", GRANT),
     ("/cluster.v1.Operator/Drain", OPERATE),
     ("/cluster.v1.Operator/FinalizeUpgrade", OPERATE),
     ("/cluster.v1.Operator/ForgetBackup", OPERATE),
@@ -246,6 +247,14 @@ impl Authorization {
             return Ok(());
         }
         Err(self.not_granted("the token covers other ledgers or is unknown to this node"))
+    }
+
+    /// Refuses to declare a ledger that wasn't granted, whether or not it is declared.
+    pub fn check_declared_ledger(&self, ledger: u32) -> Result<(), CallError> {
+        if self.includes(ledger) {
+            return Ok(());
+        }
+        Err(self.not_granted(&format!("the caller can't declare ledger {ledger}")))
     }
 
     /// Refuses a request with an event that no role of the caller allows. `needed` holds the weakest sufficient role

@@ -29,6 +29,7 @@ fn the_page_of_roles_and_limits_is_up_to_date() {
         ("work", limits::work()),
         ("tenant-share", limits::tenant_share()),
         ("tokens", limits::tokens()),
+        ("declarations", limits::declarations()),
         ("connections", limits::connections()),
         ("timeouts", limits::timeouts()),
         ("http1", limits::http1()),

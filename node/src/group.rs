@@ -10,6 +10,7 @@ pub mod applied_index;
 pub mod backup_lag;
 pub mod campaigns;
 pub mod condition;
+pub mod declarations;
 pub mod digests;
 pub mod disk_space;
 pub mod expiry;

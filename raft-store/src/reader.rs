@@ -34,7 +34,10 @@ use jangbu_control::{Quotas, Suspension};
 use jangbu_ledger::{
     Account, AccountId, Authors, EventNumber, Head, JournalEvent, QueryFilter, Slot, Transfer, TransferId,
 };
-use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, MonitoredBackup, Token};
+use jangbu_proto::{
+    chart::Charts,
+    cluster::v1::{AdminCommand, AuditRecord, MonitoredBackup, Token},
+};
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
     error::{Fatal, StoreError},
@@ -170,6 +173,11 @@ impl StateReader {
         self.shared.read().control.version()
     }
 
+    /// Returns the declarations of all ledgers, without copying them.
+    pub fn charts(&self) -> Arc<Charts> {
+        self.shared.read().control.charts().clone()
+    }
+
     /// Returns the token with this id, even if it is revoked.
     pub fn token(&self, id: &str) -> Option<Token> {
         self.shared.read().control.token(id).cloned()
@@ -195,7 +203,7 @@ impl StateReader {
         self.on_disk(move || flushed.count_likely_stored(ids)).await
     }
 
-    /// Returns the refusal that a command on tokens or quotas would get if it were applied now.
+    /// Returns the refusal that a command on tokens, quotas or declarations would get if it were applied now.
     pub fn check_admin(&self, command: &AdminCommand) -> Result<(), String> {
         self.shared.read().control.check(command)
     }
@@ -386,6 +394,24 @@ impl StateReader {
             }
             yield_now().await;
         }
+    }
+
+    /// Returns the first `limit` accounts whose ids are in the range of named accounts, but which have no name. Only a
+    /// cluster below version 3 can create such accounts.
+    pub async fn unnamed_accounts_in_named_range(&self, limit: usize) -> Vec<Account> {
+        let mut found = Vec::new();
+        let mut slots = 0..self.accounts_count() as u32;
+        while !slots.is_empty() && found.len() < limit {
+            {
+                let books = &self.shared.read().books;
+                let chunk = slots.by_ref().take(ACCOUNTS_CHUNK).map(Slot);
+                let in_range = chunk.filter(|slot| books.record_at(*slot).id.is_in_named_range());
+                found.extend(in_range.map(|slot| books.account_at(slot)).filter(|account| !account.is_named()));
+            }
+            yield_now().await;
+        }
+        found.truncate(limit);
+        found
     }
 
     /// The transfers of these events, from memory or from the disk.

@@ -22,7 +22,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
-use jangbu_control::{ControlError, VERSION_WITH_ADMIN};
+use jangbu_control::{ControlError, VERSION_WITH_ADMIN, VERSION_WITH_NAMES};
 use jangbu_ledger::{
     Account, Amount, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState, Step,
     StepOutcome, Transfer, TransferFlags, TransferId,
@@ -179,6 +179,9 @@ impl StateMachine {
 
         let mut replies = RepliesBuilder::new();
         let mut state = self.shared.write();
+        // The books don't store this switch. It is set here because every request passes here, also in a replay.
+        let has_names = state.control.version() >= VERSION_WITH_NAMES;
+        state.books.set_has_names(has_names);
         let scratch = &mut self.scratch;
         load(&mut state, results);
 

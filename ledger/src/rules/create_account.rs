@@ -4,6 +4,7 @@
 //! * An account starts with zero balances.
 //! * An id is used only once. An identical retry returns `exists`. If the id exists but the fields differ, the status
 //!   names the first field that differs.
+//! * An account in the range of named accounts is created only if its ledger and reference hash to its id.
 //! * A retry's flags are compared with the account's current flags, not with its original flags. If the account has
 //!   been closed in the meantime, the retry therefore returns `exists_with_different_flags`. Freezing an account
 //!   doesn't affect retries, because the comparison ignores the `frozen` flag.
@@ -30,7 +31,7 @@ impl Event for Account {
 
 /// Creates the account, unless the event is invalid or its id is taken.
 fn create(books: &mut Books, event: &Account, time: EventTime) -> CreateResult<Status> {
-    if let Err(status) = check_record(event) {
+    if let Err(status) = check_record(books, event) {
         return CreateResult { timestamp: time.log, status };
     }
     if let Some(existing) = books.account(event.id) {
@@ -45,15 +46,28 @@ fn create(books: &mut Books, event: &Account, time: EventTime) -> CreateResult<S
     CreateResult { timestamp: time.recorded, status: Status::Created }
 }
 
-/// Makes the checks that precede the lookup of the id.
-fn check_record(event: &Account) -> Result<(), Status> {
+/// Makes the checks that precede the comparison with an existing account.
+fn check_record(books: &Books, event: &Account) -> Result<(), Status> {
     refuse_if!(event.reserved != 0 || !event.limit.is_zero() || event.text.leg().is_some(), Status::ReservedField);
     let allowed_flags = AccountFlags::ALL.without(AccountFlags::FROZEN);
     refuse_if!(!allowed_flags.contains(event.flags), Status::ReservedFlag);
     refuse_if!(event.id == AccountId::ZERO, Status::IdMustNotBeZero);
     refuse_if!(event.id == AccountId::MAX, Status::IdMustNotBeIntMax);
-    refuse_if!(event.id.is_reserved(), Status::IdIsReserved);
+    refuse_if!(is_id_reserved(books, event), Status::IdIsReserved);
     Ok(())
+}
+
+/// Returns whether the event may not use its id. The result never depends on the accounts of another ledger.
+fn is_id_reserved(books: &Books, event: &Account) -> bool {
+    if !books.has_names() {
+        return event.id.is_reserved();
+    }
+    if !event.id.is_in_named_range() || event.is_named() {
+        return false;
+    }
+    // An account that was created in the range before there were names can still be retried.
+    let is_retry = books.account(event.id).is_some_and(|old| old.ledger == event.ledger && !old.is_named());
+    !is_retry
 }
 
 impl Account {

@@ -46,12 +46,16 @@ pub(super) fn move_or_reserve(
 }
 
 /// Returns the slots of the debit and the credit account. Both accounts must exist, and be in the transfer's ledger.
+/// A named account of another ledger is refused as if it didn't exist.
 #[inline]
 pub(super) fn find_accounts(books: &Books, event: &Transfer, resolved: Resolved) -> Result<(Slot, Slot), Status> {
     let debit_slot = resolved.debit.ok_or(Status::DebitAccountNotFound)?;
-    let credit_slot = resolved.credit.ok_or(Status::CreditAccountNotFound)?;
     let debit = books.record_at(debit_slot);
+    refuse_if!(debit.is_hidden_from(event.ledger, books), Status::DebitAccountNotFound);
+    let credit_slot = resolved.credit.ok_or(Status::CreditAccountNotFound)?;
     let credit = books.record_at(credit_slot);
+    refuse_if!(credit.is_hidden_from(event.ledger, books), Status::CreditAccountNotFound);
+
     let are_both_elsewhere = debit.ledger != event.ledger && credit.ledger != event.ledger;
     refuse_if!(are_both_elsewhere, Status::TransferMustHaveTheSameLedgerAsAccounts);
     refuse_if!(debit.ledger != credit.ledger, Status::AccountsMustHaveTheSameLedger);

@@ -8,10 +8,13 @@ use proptest::sample::Index;
 
 use crate::SECOND;
 use crate::model::{
-    BACKDATED, CLOSING_PERIOD, FREEZING, FROZEN, NOT_POSTING, REFUND, RESERVED_ACCOUNTS, RESERVED_TRANSFERS,
-    SETTING_LIMIT, UNFREEZING, is_refundable, reversed,
+    BACKDATED, CLOSING_PERIOD, FREEZING, FROZEN, NOT_POSTING, REFUND, RESERVED_TRANSFERS, SETTING_LIMIT, UNFREEZING,
+    is_refundable, named_id, reversed,
 };
 use crate::world::World;
+
+/// The name of the named account that each ledger may have.
+const NAME: &str = "bank";
 
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
@@ -160,6 +163,11 @@ impl RandomAccount {
             text: text(self.id),
             ..Account::default()
         };
+        if let Some(ledger) = (1..3).find(|ledger| named_id(*ledger, NAME) == self.id) {
+            // The reference always matches the id, and the ledger mostly does.
+            account.text = Text::new(NAME, "").expect("the name is valid");
+            account.ledger = if self.user_data.0 == 0 { self.ledger } else { ledger };
+        }
         if let Some(index) = &self.again {
             let existing = index.get(&world.model.accounts);
             account = Account { timestamp: 0, flags: AccountFlags(existing.flags.0 & !16), ..existing.clone() };
@@ -408,7 +416,8 @@ fn bits(probabilities: &'static [(u16, f64)]) -> impl Strategy<Value = u16> {
 }
 
 fn account() -> impl Strategy<Value = RandomAccount> {
-    let id = prop_oneof![20 => 1..12u128, 1 => Just(0), 1 => Just(RESERVED_ACCOUNTS << 64), 1 => Just(u128::MAX)];
+    let named = (1..3u32).prop_map(|ledger| named_id(ledger, NAME));
+    let id = prop_oneof![20 => 1..12u128, 1 => Just(0), 6 => named, 1 => Just(u128::MAX)];
     let flags = bits(&[(1, 0.3), (2, 0.3), (4, 0.2), (8, 0.3), (32, 0.1)]);
     let ledger = prop_oneof![1 => Just(0u32), 20 => Just(1), 3 => Just(2)];
     let code = prop_oneof![1 => Just(0u16), 20 => Just(1), 2 => Just(2)];

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_ledger::{Account, Amount, Transfer};
+use sha2::{Digest as _, Sha256};
 
 const SECOND: u128 = 1_000_000_000;
 const TIME_MAX: u128 = (1 << 63) - 1;
@@ -38,9 +39,16 @@ pub(crate) const BACKDATED: u16 = 1 << 15;
 const CONTROL: u16 = CLOSING_PERIOD | UNFREEZING | FREEZING | SETTING_LIMIT;
 pub(crate) const NOT_POSTING: u16 = PENDING | VOID | CONTROL;
 
-/// The high halves of the ids that no caller may use.
-pub(crate) const RESERVED_ACCOUNTS: u128 = 0x4A42_4E41_4D45;
+/// The first 48 bits of the ids of named accounts.
+const NAMED_ACCOUNTS: u128 = 0x4A42_4E41;
+
+/// The high half of the transfer ids that no caller may use.
 pub(crate) const RESERVED_TRANSFERS: u128 = 0x4A42_4C45_4753;
+
+pub(crate) fn named_id(ledger: u32, name: &str) -> u128 {
+    let hash = Sha256::digest([&ledger.to_be_bytes()[..], name.as_bytes()].concat());
+    hash[..10].iter().fold(NAMED_ACCOUNTS, |id, byte| (id << 8) | u128::from(*byte))
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
@@ -172,7 +180,7 @@ impl Model {
             "id_must_not_be_zero"
         } else if id == u128::MAX {
             "id_must_not_be_int_max"
-        } else if id >> 64 == RESERVED_ACCOUNTS {
+        } else if id >> 80 == NAMED_ACCOUNTS && id != named_id(event.ledger, event.text.reference()) {
             "id_is_reserved"
         } else if let Some(existing) = existing {
             if event.ledger != existing.ledger {
@@ -355,8 +363,10 @@ impl Model {
             (is_control && event.amount.0 != 0, "amount_must_be_zero"),
         ];
         first_of(&refusals)?;
-        let debit = self.account(debit_id).ok_or("debit_account_not_found")?;
-        let credit = self.account(credit_id).ok_or("credit_account_not_found")?;
+        let find =
+            |id: u128| self.account(id).filter(|found| id >> 80 != NAMED_ACCOUNTS || found.ledger == event.ledger);
+        let debit = find(debit_id).ok_or("debit_account_not_found")?;
+        let credit = find(credit_id).ok_or("credit_account_not_found")?;
         let closes_period = flags & CLOSING_PERIOD != 0;
         let is_frozen = self.flags_of(debit_id) & FROZEN != 0;
         let imported = flags & TRANSFER_IMPORTED != 0;

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The size limit of a reply. It is enough for the list of all tokens, and a page of the largest audit records.
-const REPLY_BYTES_MAX: usize = 32 << 20;
+const REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// How much of its timeout a call may spend on connecting, including the TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,6 +202,12 @@ impl Operator {
 
     pub async fn list_tokens(&self) -> Result<ListTokensReply, Failure> {
         self.answer(self.client().list_tokens(self.request(ListTokensRequest {})).await)
+    }
+
+    /// Declares a ledger, or changes its declaration.
+    pub async fn declare_ledger(&self, declare: DeclareLedger) -> Result<AuditRecord, Failure> {
+        let request = self.request(DeclareLedgerRequest { declare: Some(declare) });
+        self.change("the declaration of the ledger", self.client().declare_ledger(request)).await
     }
 
     pub async fn set_quota(&self, quota: Quota) -> Result<AuditRecord, Failure> {

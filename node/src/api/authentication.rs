@@ -50,6 +50,7 @@ const FORWARDED_CALLS: &[&str] = &[
     "/cluster.v1.Operator/AddMember",
     "/cluster.v1.Operator/ChangeSuspension",
     "/cluster.v1.Operator/CreateToken",
+    "/cluster.v1.Operator/DeclareLedger",
     "/cluster.v1.Operator/FinalizeUpgrade",
     "/cluster.v1.Operator/MoveLeader",
     "/cluster.v1.Operator/PromoteMember",
@@ -63,6 +64,8 @@ const FORWARDED_CALLS: &[&str] = &[
 const FORWARDED_NAME: &str = "jangbu-caller";
 /// The header of a forwarded call that holds the original caller's address.
 const FORWARDED_ADDRESS: &str = "jangbu-caller-address";
+/// The header of a tenant's forwarded call that holds the tenant's ledgers, separated by commas.
+const FORWARDED_LEDGERS: &str = "jangbu-caller-ledgers";
 
 pub fn authorization_of<T>(request: &Request<T>) -> Authorization {
     request.extensions().get().cloned().expect("every port has an authorizer")
@@ -99,6 +102,23 @@ pub fn forward_for<T>(caller: &Authorization, request: &mut Request<T>) {
             request.metadata_mut().insert(header, value);
         }
     }
+    if let Some(ledgers) = caller.ledgers() {
+        let list = Vec::from_iter(ledgers.iter().map(u32::to_string)).join(",");
+        request
+            .metadata_mut()
+            .insert(FORWARDED_LEDGERS, list.parse().expect("digits and commas are valid in a header"));
+    }
+}
+
+/// Returns the ledgers of the client that made a call, also if the call was forwarded, or `None` for all ledgers.
+pub fn ledgers_of_original_caller<T>(request: &Request<T>) -> Result<Option<Vec<u32>>, CallError> {
+    let caller = authorization_of(request);
+    if caller.forwarded_by().is_none() {
+        return Ok(caller.ledgers().map(<[u32]>::to_vec));
+    }
+    let Some(header) = request.metadata().get(FORWARDED_LEDGERS) else { return Ok(None) };
+    let ledgers: Result<Vec<u32>, _> = header.to_str().unwrap_or_default().split(',').map(str::parse).collect();
+    ledgers.map(Some).map_err(|_| Malformed::new(FORWARDED_LEDGERS, "must be a list of ledgers").into())
 }
 
 /// Returns the token in the header `authorization`, or `None` if there is no such header.
@@ -347,6 +367,18 @@ mod tests {
         for path in ["/jangbu.v1.Ledger/CreateTransfers", "/grpc.health.v1.Health/Check"] {
             authorizer.authorize(&client, path, || bearer_token(&headers)).unwrap();
             assert_eq!(client.tenant(), 700, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_leader_learns_the_ledgers_of_a_forwarded_caller() {
+        let header = format!("Bearer {}", bearer().to_secret().reveal());
+        for (ledgers, expected) in [(vec![700, 710], Some(vec![700, 710])), (Vec::new(), None)] {
+            let caller = call(Some(credentials(Token { ledgers, ..known() }, 0, 0)), &[&header]).unwrap();
+            let mut request = Request::new(());
+            forward_for(&caller, &mut request);
+            request.extensions_mut().insert(Authorization::forwarded(2, caller.name().into(), None));
+            assert_eq!(ledgers_of_original_caller(&request).unwrap(), expected);
         }
     }
 

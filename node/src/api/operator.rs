@@ -14,14 +14,14 @@ use jangbu_proto::{
     cluster::v1::{self, operator_server::Operator},
     convert, reason,
 };
-use jangbu_raft_store::control::{EACH_LEDGER, Suspension};
+use jangbu_raft_store::control::{EACH_LEDGER, Suspension, VERSION_WITH_NAMES};
 use openraft::async_runtime::WatchReceiver;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    authentication::{authorization_for_change, forward_for, valid_authorization_of},
+    authentication::{authorization_for_change, forward_for, ledgers_of_original_caller, valid_authorization_of},
     backup::{BackupApi, ReplyStream, credential_check},
     deadline,
     status::to_status,
@@ -287,6 +287,24 @@ impl Operator for OperatorApi {
             token.tenant.clear();
         }
         Ok(Response::new(v1::ListTokensReply { tokens }))
+    }
+
+    async fn declare_ledger(
+        &self,
+        request: Request<v1::DeclareLedgerRequest>,
+    ) -> Result<Response<v1::AuditRecord>, Status> {
+        let declaration = request.get_ref().declare.as_ref().and_then(|declare| declare.declaration.as_ref());
+        let number = declaration.map_or(0, |declaration| declaration.number);
+        valid_authorization_of(&request)?.check_declared_ledger(number).map_err(to_status)?;
+        let granted = ledgers_of_original_caller(&request).map_err(to_status)?;
+        // The version is checked before the call is forwarded, because a leader with an older binary would refuse it.
+        let until = deadline(request.metadata(), &self.process.config.limits);
+        self.group.administration.require_version(VERSION_WITH_NAMES, until).await.map_err(to_status)?;
+
+        at_the_leader!(self, request, declare_ledger, |caller, asked, deadline| {
+            let declare = asked.declare.unwrap_or_default();
+            self.group.administration.declare_ledger(&caller, granted.as_deref(), declare, deadline).await
+        })
     }
 
     async fn set_quota(&self, request: Request<v1::SetQuotaRequest>) -> Result<Response<v1::AuditRecord>, Status> {

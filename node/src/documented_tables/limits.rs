@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use jangbu_ledger::{CONDITIONS_MAX, EVENTS_MAX, STEPS_MAX, Text};
-use jangbu_proto::STEP_ELEMENTS_MAX;
+use jangbu_proto::{STEP_ELEMENTS_MAX, batch::ADMIN_BYTES_MAX};
 use jangbu_raft_store::{blocking::READ_THREADS, control};
 use jangbu_transport::{HEADERS_BYTES_MAX, limits as transport};
 
@@ -12,6 +12,7 @@ use super::table;
 use crate::{
     api::{SMALL_MESSAGE_BYTES_MAX, backup},
     config::{ANONYMOUS_CONNECTIONS_MAX, Limits, NodeConfig},
+    group::declarations::{RESERVED_BYTES, TENANT_BYTES_MAX},
     limits::{tenant_reads, verifications},
     monitoring::SCRAPE_PAUSE,
     process::LONG_POLLS_MAX,
@@ -26,7 +27,8 @@ pub(super) fn requests() -> String {
         &[
             ["headers per call", &size(HEADERS_BYTES_MAX as usize), "refused"],
             ["message size", &message, "refused"],
-            ["message size for operator, health and reflection calls", &size(SMALL_MESSAGE_BYTES_MAX), "refused"],
+            ["message size for operator calls", &size(ADMIN_BYTES_MAX), "refused"],
+            ["message size for health and reflection calls", &size(SMALL_MESSAGE_BYTES_MAX), "refused"],
             ["elements per list", &count(EVENTS_MAX), "refused"],
             ["steps per request", &count(STEPS_MAX), "refused"],
             ["conditions per step", &count(CONDITIONS_MAX), "refused"],
@@ -83,6 +85,18 @@ pub(super) fn tokens() -> String {
             ["reserved for admins of all ledgers", &format!("the last {}", count(control::TOKENS_RESERVED))],
             ["tokens created by a tenant's admin", &count(control::TENANT_TOKENS_MAX)],
             ["ledgers per token or certificate", &count(jangbu_proto::identity::LEDGERS_MAX)],
+        ],
+    )
+}
+
+pub(super) fn declarations() -> String {
+    table(
+        ["resource", "limit"],
+        &[
+            ["one declaration", &size(control::DECLARATION_BYTES_MAX)],
+            ["all declarations", &size(control::DECLARATIONS_BYTES_MAX)],
+            ["reserved for admins of all ledgers", &format!("the last {}", size(RESERVED_BYTES))],
+            ["a tenant's declarations, when its own admin extends them", &size(TENANT_BYTES_MAX)],
         ],
     )
 }

@@ -1,9 +1,9 @@
 //! Performs administrative actions, and records them in the audit trail, which is replicated through the log.
 //!
-//! Changing a token, a quota, the list of suspended callers or the cluster version takes a single log entry. Applying
-//! that entry also produces the audit record. Other actions, such as a membership change, are recorded by separate
-//! entries called *notes*. Usually the leader commits one note to record the request, performs the action (see
-//! `membership.rs`, for example), and then commits a second note to record the outcome.
+//! Changing a token, a quota, a declaration, the list of suspended callers or the cluster version takes a single log
+//! entry. Applying that entry also produces the audit record. Other actions, such as a membership change, are recorded
+//! by separate entries called *notes*. Usually the leader commits one note to record the request, performs the action
+//! (see `membership.rs`, for example), and then commits a second note to record the outcome.
 //!
 //! A cluster below version 2 has no audit trail, and doesn't write notes.
 //!
@@ -26,16 +26,16 @@ use std::{sync::Arc, time::Duration};
 use jangbu_proto::{
     Malformed,
     cluster::v1::{
-        AdminCommand, AuditRecord, ChangeSuspension, CreateToken, FinalizeUpgradeReply, Note, Quota, RaiseVersion,
-        RecordRequest, RevokeToken, Token, admin_command::Command,
+        AdminCommand, AuditRecord, ChangeSuspension, CreateToken, DeclareLedger, FinalizeUpgradeReply, Note, Quota,
+        RaiseVersion, RecordRequest, RevokeToken, Token, admin_command::Command,
     },
     reason,
 };
 use jangbu_raft_store::{
     StateReader,
     control::{
-        MONITORED_BACKUPS_MAX, NOTE_DONE, TEXT_BYTES_MAX, VERSION_WITH_ADMIN, backup_note, check_fields, forget_note,
-        lost_history_name, monitor_note,
+        MONITORED_BACKUPS_MAX, NOTE_DONE, TEXT_BYTES_MAX, VERSION_WITH_ADMIN, VERSION_WITH_NAMES, backup_note,
+        check_fields, forget_note, lost_history_name, monitor_note,
     },
 };
 use prost::Message as _;
@@ -47,6 +47,7 @@ use tokio::{
 use crate::{
     error::{CallError, identity_suspended},
     group::{
+        declarations::check_change_by_tenant,
         leadership::Route,
         membership::Membership,
         read_index::Reader,
@@ -72,6 +73,9 @@ const RECORD_LIMIT: Duration = Duration::from_secs(2);
 
 /// The longest name of a backup's destination.
 const LOCATION_BYTES_MAX: usize = 512;
+
+/// The most accounts that the warnings of an upgrade list.
+const LISTED_ACCOUNTS_MAX: usize = 100;
 
 /// The pause between attempts to find the leader.
 const RECORD_PAUSE: Duration = Duration::from_millis(20);
@@ -101,7 +105,7 @@ impl Administration {
         deadline: Instant,
         work: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        if !self.has_admin_entries(deadline).await? {
+        if !self.has_version(VERSION_WITH_ADMIN, deadline).await? {
             return work.await;
         }
         let note = |outcome: &str| Note { action: action.into(), detail: detail.clone(), outcome: outcome.into() };
@@ -338,6 +342,22 @@ impl Administration {
         self.change(caller, Command::SetQuota(quota), deadline).await
     }
 
+    /// Declares a ledger, or changes its declaration. `granted` has the caller's ledgers if the caller is a tenant. The
+    /// cluster's version must support declarations. Runs on the leader, and blocks on a quorum.
+    pub async fn declare_ledger(
+        &self,
+        caller: &Actor,
+        granted: Option<&[u32]>,
+        declare: DeclareLedger,
+        deadline: Instant,
+    ) -> Result<AuditRecord, CallError> {
+        let check_caller = || match granted {
+            Some(granted) => check_change_by_tenant(&self.state.charts(), granted, &declare),
+            None => Ok(()),
+        };
+        self.change_if(caller, Command::DeclareLedger(declare.clone()), check_caller, deadline).await
+    }
+
     pub async fn change_suspension(
         &self,
         caller: &Actor,
@@ -357,16 +377,29 @@ impl Administration {
     /// Proposes a change of tokens, quotas or the suspension, unless the state refuses it. Runs on the leader, and
     /// blocks on a quorum.
     async fn change(&self, caller: &Actor, command: Command, deadline: Instant) -> Result<AuditRecord, CallError> {
+        self.change_if(caller, command, || Ok(()), deadline).await
+    }
+
+    /// Proposes a change, unless `check_caller` or the state refuses it. `check_caller` runs first, so that a caller
+    /// learns nothing from the state's refusal of a change that it may not make.
+    async fn change_if(
+        &self,
+        caller: &Actor,
+        command: Command,
+        check_caller: impl Fn() -> Result<(), CallError>,
+        deadline: Instant,
+    ) -> Result<AuditRecord, CallError> {
         self.require_admin_entries(deadline).await?;
         let command = self.command(caller, command);
         check_fields(&command)?;
-        if self.state.check_admin(&command).is_err() {
+        if check_caller().is_err() || self.state.check_admin(&command).is_err() {
             // A new leader may have yet to apply the token that is revoked.
             self.reader.check(deadline).await?;
         }
         // One at a time, or concurrent duplicates would all pass the check.
         let turn =
             timeout_at(deadline, self.changing.clone().lock_owned()).await.map_err(|_| CallError::NotProposed)?;
+        check_caller()?;
         self.state.check_admin(&command).map_err(|refused| CallError::precondition(reason::REFUSED, refused))?;
 
         let proposer = self.proposer.clone();
@@ -401,32 +434,58 @@ impl Administration {
                 format!("node {behind} supports versions up to {version}, but the cluster is at {version_before}");
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
         }
-        let warnings = self.membership.read_replica_warnings(version, deadline).await;
+        let mut warnings = self.membership.read_replica_warnings(version, deadline).await;
         if version > version_before && !dry_run {
             let command = Command::RaiseVersion(RaiseVersion { version });
             self.propose(self.command(caller, command), deadline).await?;
         }
+        // This follows the entry, after which no such account can be created.
+        if version_before < VERSION_WITH_NAMES {
+            warnings.extend(self.named_range_warnings().await);
+        }
         Ok(FinalizeUpgradeReply { version_before, version, nodes, warnings })
     }
 
-    /// Returns whether the cluster's version supports administrative entries. Before it returns false, it catches up
-    /// with the leader, which blocks on a quorum.
-    async fn has_admin_entries(&self, deadline: Instant) -> Result<bool, CallError> {
-        if self.state.version() < VERSION_WITH_ADMIN {
+    /// Returns a warning for each of the first accounts that have no name, but an id in the range of named accounts.
+    async fn named_range_warnings(&self) -> Vec<String> {
+        let accounts = self.state.unnamed_accounts_in_named_range(LISTED_ACCOUNTS_MAX + 1).await;
+        let mut warnings = Vec::new();
+        for account in accounts.iter().take(LISTED_ACCOUNTS_MAX) {
+            warnings.push(format!(
+                "account {} in ledger {} has an id in the range of named accounts; it keeps working, but a name with \
+                 the same id can't be used",
+                account.id, account.ledger
+            ));
+        }
+        if accounts.len() > LISTED_ACCOUNTS_MAX {
+            warnings.push(format!("more than {LISTED_ACCOUNTS_MAX} accounts have ids in the range of named accounts"));
+        }
+        warnings
+    }
+
+    /// Returns whether the cluster's version is at least `version`. Before it returns false, it catches up with the
+    /// leader, which blocks on a quorum.
+    async fn has_version(&self, version: u32, deadline: Instant) -> Result<bool, CallError> {
+        if self.state.version() < version {
             // This node may have yet to apply the entry that set the version.
             self.reader.check(deadline).await?;
         }
-        Ok(self.state.version() >= VERSION_WITH_ADMIN)
+        Ok(self.state.version() >= version)
     }
 
     /// Fails unless the cluster's version supports administrative entries. May block on a quorum.
     pub async fn require_admin_entries(&self, deadline: Instant) -> Result<(), CallError> {
-        if self.has_admin_entries(deadline).await? {
+        self.require_version(VERSION_WITH_ADMIN, deadline).await
+    }
+
+    /// Fails unless the cluster's version is at least `version`. May block on a quorum.
+    pub async fn require_version(&self, version: u32, deadline: Instant) -> Result<(), CallError> {
+        if self.has_version(version, deadline).await? {
             return Ok(());
         }
         let message = format!(
-            "this operation requires cluster version {VERSION_WITH_ADMIN}: once every node is running the new binary, \
-             run: jangbu upgrade finalize"
+            "this operation requires cluster version {version}: once every node is running the new binary, run: \
+             jangbu upgrade finalize"
         );
         Err(CallError::precondition(reason::WRONG_VERSION, message))
     }

@@ -8,9 +8,9 @@
 //! reports only in memory.
 //!
 //! Invariants
-//! * Only entries that can affect accounts, transfers, tokens or quotas count as changes. Entries for elections,
-//!   memberships, the cluster version and audit notes don't count. The entry that records a backup's index is itself an
-//!   audit note, so it doesn't create new lag.
+//! * Only entries that can affect accounts, transfers, tokens, quotas or declarations count as changes. Entries for
+//!   elections, memberships, the cluster version and audit notes don't count. The entry that records a backup's index
+//!   is itself an audit note, so it doesn't create new lag.
 //! * If the search reaches an entry that was already purged, the time of the oldest change is unknown. The lag is then
 //!   measured from the time when the backup last recorded its index.
 //!
@@ -169,10 +169,12 @@ fn time_of_change(entry: Entry) -> Option<u64> {
 }
 
 fn changes_settings(encoded: &[u8]) -> bool {
-    use admin_command::Command::{ChangeSuspension, CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
+    use admin_command::Command::{
+        ChangeSuspension, CreateToken, DeclareLedger, Note, RaiseVersion, RevokeToken, SetQuota,
+    };
     let command = AdminCommand::decode(encoded).ok().and_then(|admin| admin.command);
     match command {
-        Some(CreateToken(_) | RevokeToken(_) | SetQuota(_) | ChangeSuspension(_)) => true,
+        Some(CreateToken(_) | RevokeToken(_) | SetQuota(_) | ChangeSuspension(_) | DeclareLedger(_)) => true,
         Some(Note(_) | RaiseVersion(_)) | None => false,
     }
 }
@@ -200,6 +202,7 @@ mod tests {
         assert_eq!(time_of_change(Entry::new_blank(log_id(1, 1, 1))), None);
         assert_eq!(time_of_change(admin_entry(admin_command::Command::Note(backup_note(1, "location")))), None);
         assert_eq!(time_of_change(admin_entry(admin_command::Command::SetQuota(Quota::default()))), Some(7));
+        assert_eq!(time_of_change(admin_entry(admin_command::Command::DeclareLedger(Default::default()))), Some(7));
         assert_eq!(time_of_change(entry(batch::expiry(7))), Some(7));
     }
 }

@@ -45,7 +45,7 @@ use std::{
     },
 };
 
-use jangbu_ledger::{AccountFlags, AccountId, Counts, IdState, Transfer, TransferId, Usage};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Counts, IdState, Transfer, TransferId, Usage};
 use jangbu_proto::{
     batch::Operation,
     cluster::v1::{Quota, QuotaUsage, Resource},
@@ -53,7 +53,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     StateReader, StoreError,
-    control::{EACH_LEDGER, Quotas},
+    control::{EACH_LEDGER, Quotas, VERSION_WITH_NAMES},
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -241,7 +241,13 @@ impl QuotaCheck {
         Ok(match operation {
             Operation::CreateAccounts => {
                 let found = self.state.lookup_accounts(ids.into_iter().map(AccountId).collect()).await?.value;
-                found.iter().map(|account| (account.id.0, true)).collect()
+                // Only the events with used ids pass a limit, so another ledger's named account must count as unused.
+                let has_names = self.state.version() >= VERSION_WITH_NAMES;
+                let asked: BTreeSet<(u128, u32)> = events.iter().map(|event| (event.id, event.ledger)).collect();
+                let is_hidden = |account: &Account| {
+                    has_names && account.id.is_in_named_range() && !asked.contains(&(account.id.0, account.ledger))
+                };
+                found.iter().filter(|account| !is_hidden(account)).map(|account| (account.id.0, true)).collect()
             }
             Operation::CreateTransfers => {
                 let ids: Vec<TransferId> = ids.into_iter().map(TransferId).collect();

@@ -1,5 +1,5 @@
-//! The cluster's administrative state machine: the cluster version, API tokens, quotas, suspensions and the audit
-//! trail. It is replicated through the Raft log, and does no I/O.
+//! The cluster's administrative state machine: the cluster version, API tokens, quotas, suspensions, the declarations
+//! of ledgers and the audit trail. It is replicated through the Raft log, and does no I/O.
 //!
 //! Each admin command is a log entry. Applying the entry updates the state and appends a record to the audit trail.
 //! That record is also the reply to the caller.
@@ -15,15 +15,16 @@
 //! * An admin who is restricted to specific ledgers (a *tenant*) can create only a limited number of tokens. A tenant
 //!   can't evade this limit by creating more admins, because the tokens that those admins create count toward the
 //!   tenant's limit.
-//! * All tokens and quotas are kept in memory. Audit records stay in memory only until they are flushed to disk.
+//! * All tokens, quotas and declarations are kept in memory. Audit records stay in memory only until they are flushed.
 //!
 //! Not here: who may send a command (`node`), and the accounting rules (`ledger`).
 
 mod backups;
+mod ledgers;
 mod quotas;
 mod suspension;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 pub use backups::{
     MONITORED_BACKUPS_MAX, NOTE_BACKUP, NOTE_RECOVER, NOTE_RESTORE, backup_note, backup_of, forget_note,
@@ -31,13 +32,15 @@ pub use backups::{
 };
 use jangbu_proto::{
     Malformed, audit_chain,
+    chart::Charts,
     cluster::v1::{
-        AdminCommand, AdminState, AuditRecord, ChangeSuspension, MonitoredBackup, Note, Role, Token,
+        AdminCommand, AdminState, AuditRecord, ChangeSuspension, DeclareLedger, MonitoredBackup, Note, Role, Token,
         admin_command::Command, change_suspension::Change,
     },
     identity::LEDGERS_MAX,
     token,
 };
+pub use ledgers::{DECLARATION_BYTES_MAX, DECLARATIONS_BYTES_MAX, check_change, check_declaration};
 use prost::Message;
 pub use quotas::{EACH_LEDGER, Quotas};
 pub use suspension::{Suspension, suspension_in};
@@ -47,11 +50,14 @@ use self::backups::Backups;
 /// The first cluster version, and that of a replica which has applied no entry yet.
 pub const VERSION_MIN: u32 = 1;
 
-/// The newest cluster version that this binary knows. Version 2 brought administrative entries.
-pub const VERSION_MAX: u32 = 2;
+/// The newest cluster version that this binary knows.
+pub const VERSION_MAX: u32 = 3;
 
 /// The first version with administrative entries.
 pub const VERSION_WITH_ADMIN: u32 = 2;
+
+/// The first version with declarations of ledgers, and with the ledger's rules for named accounts.
+pub const VERSION_WITH_NAMES: u32 = 3;
 
 /// The outcome of an audit note on an action that was completed.
 pub const NOTE_DONE: &str = "done";
@@ -101,6 +107,8 @@ pub struct ControlState {
     quotas: Quotas,
     suspension: Suspension,
     backups: Backups,
+    /// The declarations. A change copies the index if a reader still has it.
+    charts: Arc<Charts>,
     /// The audit records that are not flushed yet, oldest first.
     recent: Vec<AuditRecord>,
     /// How many of the oldest records in `recent` are being flushed.
@@ -117,6 +125,7 @@ impl Default for ControlState {
             quotas: Quotas::default(),
             suspension: Suspension::default(),
             backups: Backups::default(),
+            charts: Arc::default(),
             recent: Vec::new(),
             sealed: 0,
         }
@@ -158,6 +167,10 @@ impl ControlState {
 
     pub fn suspension(&self) -> &Suspension {
         &self.suspension
+    }
+
+    pub fn charts(&self) -> &Arc<Charts> {
+        &self.charts
     }
 
     /// Returns when the last backup was completed, in log time, or 0 if there was none. Only the metrics use this.
@@ -210,6 +223,7 @@ impl ControlState {
             Command::RevokeToken(revoke) => self.revoke_token(&revoke.token_id, timestamp),
             Command::SetQuota(quota) => self.quotas.set(quota),
             Command::ChangeSuspension(change) => self.change_suspension(&parsed.actor, change),
+            Command::DeclareLedger(declare) => self.declare_ledger(declare),
         };
 
         // The record of an accepted command has an empty refusal.
@@ -218,8 +232,8 @@ impl ControlState {
         Ok(self.recent.last().expect("it was recorded a moment ago"))
     }
 
-    /// Returns the refusal that [`Self::apply`] would record now for a command on tokens, quotas or the suspension.
-    /// Also refuses the command of a revoked token, which a node that lags may have forwarded.
+    /// Returns the refusal that [`Self::apply`] would record now for a command on tokens, quotas, declarations or the
+    /// suspension. Also refuses the command of a revoked token, which a node that lags may have forwarded.
     pub fn check(&self, command: &AdminCommand) -> Result<(), String> {
         if self.token_of(&command.actor).is_some_and(|token| token.revoked_at > 0) {
             return Err(format!("{} is revoked", command.actor));
@@ -232,6 +246,7 @@ impl ControlState {
             Some(Command::RevokeToken(revoke)) => self.check_revoke(&revoke.token_id),
             Some(Command::SetQuota(quota)) => self.quotas.check(quota),
             Some(Command::ChangeSuspension(change)) => self.check_suspension(&command.actor, change),
+            Some(Command::DeclareLedger(declare)) => self.check_declare(declare),
             Some(Command::Note(_) | Command::RaiseVersion(_)) | None => Ok(()),
         }
     }
@@ -329,6 +344,19 @@ impl ControlState {
         }
     }
 
+    fn declare_ledger(&mut self, declare: DeclareLedger) -> Result<(), String> {
+        self.check_declare(&declare)?;
+        Arc::make_mut(&mut self.charts).insert(declare.declaration.expect("it was checked a moment ago"));
+        Ok(())
+    }
+
+    fn check_declare(&self, declare: &DeclareLedger) -> Result<(), String> {
+        if self.version < VERSION_WITH_NAMES {
+            return Err(format!("a declaration requires cluster version {VERSION_WITH_NAMES}"));
+        }
+        ledgers::check(&self.charts, declare)
+    }
+
     /// Appends a record to the audit trail, chained to the record before by its hash. `refused` is empty if the command
     /// was accepted.
     fn record(&mut self, log_index: u64, timestamp: u64, command: &[u8], refused: String) {
@@ -372,6 +400,7 @@ impl ControlState {
             backed_up_index: self.backups.stored_index,
             monitored_backups: self.backups.monitored.clone(),
             suspension: is_anything_suspended.then(|| self.suspension.to_wire()),
+            ledgers: self.charts.iter().cloned().collect(),
         }
         .encode_to_vec()
     }
@@ -391,6 +420,7 @@ impl ControlState {
                 stored_index: state.backed_up_index,
                 monitored: state.monitored_backups,
             },
+            charts: Arc::new(Charts::from_iter(state.ledgers)),
             recent: Vec::new(),
             sealed: 0,
         })
@@ -415,6 +445,7 @@ pub fn check_fields(command: &AdminCommand) -> Result<(), Malformed> {
         Some(Command::CreateToken(create)) => check_token(create.token.as_ref().unwrap_or(&Token::default())),
         Some(Command::RevokeToken(revoke)) => token::check_id(&revoke.token_id),
         Some(Command::ChangeSuspension(change)) => suspension::check_fields(change),
+        Some(Command::DeclareLedger(declare)) => check_declaration(ledgers::declaration_of(declare)?),
         Some(Command::RaiseVersion(_) | Command::SetQuota(_)) => Ok(()),
         None => Err(Malformed::new("command", "is missing")),
     }

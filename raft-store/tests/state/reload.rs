@@ -6,12 +6,13 @@ use bytes::Bytes;
 use jangbu_ledger::{Account, AccountFlags, AccountId, ChangeEventsFilter, Cursor, Transfer, TransferFlags};
 use jangbu_proto::{
     batch::{admin, skipped},
-    cluster::v1::{AdminCommand, CreateToken, Quota, Resource, RevokeToken, Role, Token, admin_command},
+    cluster::v1::{AdminCommand, CreateToken, DeclareLedger, Quota, Resource, RevokeToken, Role, Token, admin_command},
     entry::NodeInfo,
+    jangbu::v1::{Declaration, TransferKind},
 };
 use jangbu_raft_store::{
     Command, Entry, StateConfig,
-    control::{VERSION_MAX, VERSION_MIN, backup_note},
+    control::{VERSION_MAX, VERSION_MIN, VERSION_WITH_NAMES, backup_note},
     log_id,
 };
 use openraft::{EntryPayload, Membership, storage::RaftStateMachine};
@@ -42,8 +43,27 @@ fn a_replica_that_restarts_after_every_entry_equals_one_that_never_restarts() {
                 restarting.store = Some(restarting.try_open().unwrap());
                 assert_same_state(&mut restarting, &mut running, &context);
             }
+            assert!(restarting.store().reader.charts().named("eur").is_some());
         }
     }
+}
+
+#[test]
+fn each_entry_gets_the_rules_of_its_cluster_version_also_in_a_replay() {
+    let unnamed = |name| account(AccountId::named(1, name).0);
+    let named = Account { text: text("named", ""), ..unnamed("named") };
+    let mut replica = Replica::new(Kind::Memory, StateConfig::default());
+    replica.apply(membership(&[1]));
+    replica.apply_body(raise_version(VERSION_WITH_NAMES - 1));
+    replica.apply_body(accounts_body(SECOND, &[unnamed("before")]));
+    replica.apply_body(raise_version(VERSION_WITH_NAMES));
+    replica.apply_body(accounts_body(SECOND, &[unnamed("after"), named]));
+    replica.crash_and_replay();
+
+    let reader = &replica.store().reader;
+    assert_eq!(reader.accounts_count(), 2);
+    let listed = now(reader.unnamed_accounts_in_named_range(10));
+    assert_eq!(Vec::from_iter(listed.iter().map(|account| account.id)), [unnamed("before").id]);
 }
 
 fn assert_same_state(loaded: &mut Replica, in_memory: &mut Replica, context: &str) {
@@ -64,6 +84,7 @@ fn assert_same_state(loaded: &mut Replica, in_memory: &mut Replica, context: &st
     assert_same!(|store| store.reader.tokens(|_| true));
     assert_same!(|store| store.reader.read_quotas(|quotas, usage| (quotas.clone(), usage.clone())));
     assert_same!(|store| store.reader.read_authors(|authors| authors.count()));
+    assert_same!(|store| store.reader.charts());
     assert_same!(|store| store.reader.backed_up_at());
     assert_same!(|store| store.reader.backed_up_index());
     assert_same!(|store| now(store.reader.audit(1, 100)).unwrap());
@@ -113,8 +134,17 @@ fn administration() -> Vec<Bytes> {
     let secret_hash = vec![7; 32].into();
     let token = Token { token_id: "shop".into(), secret_hash, role: Role::Writer.into(), ..Token::default() };
     let quota = Quota { resource: Resource::Accounts.into(), ledger: Some(1), max: Some(10) };
+    let declaration = Some(Declaration {
+        name: "eur".into(),
+        number: 1,
+        currency: "EUR".into(),
+        transfers: vec![TransferKind { name: "payment".into(), code: 1, label: String::new() }],
+        revision: 1,
+        ..Declaration::default()
+    });
     vec![
         raise_version(VERSION_MAX),
+        body_of(admin_command::Command::DeclareLedger(DeclareLedger { declaration, correct: false })),
         body_of(admin_command::Command::CreateToken(CreateToken { token: Some(token) })),
         body_of(admin_command::Command::RevokeToken(RevokeToken { token_id: "shop".into() })),
         body_of(admin_command::Command::SetQuota(quota)),

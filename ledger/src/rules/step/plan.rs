@@ -112,9 +112,14 @@ impl<'a> Plan<'a> {
     fn add_item(&mut self, item: &'a Item, held: &[BookedLeg<'_>]) -> Result<(), Fault> {
         let payee = Payee::of(item, held).ok_or_else(|| Fault::in_item(Status::ItemsDiffer, &item.name, None))?;
 
-        let sources = item.sources.iter().map(|source| source.account_id);
+        for (index, source) in item.sources.iter().enumerate() {
+            if let Err(fault) = self.account(item, source.account_id) {
+                let is_optional = self.books.has_names() && item.is_source_optional(index);
+                refuse_if!(!is_optional, fault);
+            }
+        }
         let splits = item.splits.iter().map(|split| split.account_id);
-        for id in sources.chain([payee.to]).chain(splits) {
+        for id in [payee.to].into_iter().chain(splits) {
             self.account(item, id)?;
         }
 
@@ -148,7 +153,9 @@ impl<'a> Plan<'a> {
         for source in &item.sources {
             let mut given = missing.min(source.max.unwrap_or(Amount::MAX));
             if source.up_to_balance {
-                let account = self.account(item, source.account_id)?;
+                // Only an optional source can be missing here. It must not become `last_emptied`, because a refusal
+                // reads that account's balance.
+                let Ok(account) = self.account(item, source.account_id) else { continue };
                 let available = self.available_balance(account).positive_part();
                 if available < given {
                     given = available;

@@ -10,7 +10,7 @@
 //!
 //! A *chain* is a sequence of linked events, which succeed or fail together. An id is *burnt* if a transfer with that
 //! id has failed, and the id can never be used again. An id is *used* if it is burnt, or belongs to an existing account
-//! or transfer.
+//! or transfer. The id of another ledger's named account counts as unused.
 //!
 //! Invariants
 //! * An event whose id is used is never refused.
@@ -55,7 +55,7 @@ pub(super) struct Event {
     /// The original transfer that the event names, if it is a refund.
     original_id: Option<u128>,
     is_post: bool,
-    ledger: u32,
+    pub(super) ledger: u32,
     is_counted: bool,
     is_linked: bool,
     is_imported: bool,
