@@ -11,6 +11,8 @@
 #     --recipes    the code of docs/guides/recipes, and the card recipe against a model
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
+#     --example    only on request: the example with names, from five libraries, curl and the command line, which must
+#                  be retries of each other. It needs a new cluster, so put it first, and Rust's example pay_by_name.
 #     --generated  only on request: PHP and Ruby clients, generated from the OpenAPI document, call every route
 #     --benchmark  only on request: the libraries' rates for docs/benchmarks.md; 8 minutes, on a quiet machine.
 #                  LIBRARIES="Java Go" measures only those.
@@ -32,6 +34,8 @@ runner_python=(python3 python/tests/vectors.py)
 runner_typescript=(node typescript/test/vectors.js)
 runner_java=("${java[@]}" -cp "$work/java" io.jangbu.Vectors)
 runner_go=("$work/go-vectors")
+# The runners for Java and Go don't read names. The unit tests of those libraries cover names instead.
+WITHOUT_NAMES='^(?!139-)'
 
 compile() { # FROM TO
     find "$1" -name '*.java' -print0 | xargs -0 javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 --release 17 -Xlint:all,-serial -Werror -d "$2"
@@ -151,6 +155,11 @@ check_library() { # LANGUAGE
     local -x JANGBU_HTTP_ENDPOINTS
     JANGBU_HTTP_ENDPOINTS=$(IFS=, && echo "${nodes[*]}")
     "package_$1"
+
+    say "$1: the example with names, and its retry from the command line"
+    declare_eur
+    expect_output "(created|exists) 3800" "example_$1"
+    expect_output "exists exists" example_command_line
 }
 
 scripts_python() {
@@ -183,7 +192,7 @@ scripts_typescript() {
 }
 
 scripts_java() {
-    conformance/node.py "${runner_java[@]}"
+    conformance/node.py --only "$WITHOUT_NAMES" "${runner_java[@]}"
     "${java[@]}" -ea -cp "$work/java" io.jangbu.ClientTest
     "${java[@]}" -ea -cp "$work/java" io.jangbu.AddressesTest "$work/java-addresses"
     planted java src/main/java/io/jangbu/Retries.java 's/inDoubt |= failed/inDoubt = failed/' 04
@@ -194,7 +203,7 @@ scripts_java() {
 }
 
 scripts_go() {
-    conformance/node.py "${runner_go[@]}"
+    conformance/node.py --only "$WITHOUT_NAMES" "${runner_go[@]}"
     [ -z "$(gofmt -l go)" ] || fail "the Go library isn't formatted" "run gofmt -w clients/go"
     go vet -C go ./...
     go test -C go -vet=off -count=1 -run ^Test .
@@ -287,6 +296,76 @@ package_go() {
         in_dev_shell go run "$clients/../tests/released/wallet.go"
         retried go test -C "$clients/go" -vet=off -count=1 -run ^Example .
     )
+}
+
+# Each function example_FORM sends the same two steps, which leave 38.00 in the wallet.
+example_python() {
+    python3 python/examples/pay_by_name.py
+}
+
+example_typescript() {
+    node typescript/examples/pay-by-name.js
+}
+
+example_java() {
+    "${java[@]}" -cp "$work/java" java/examples/PayByName.java
+}
+
+example_go() {
+    go run -C go ./examples
+}
+
+example_rust() {
+    "$BINARIES/examples/pay_by_name"
+}
+
+ORDER='{"items": [{"name": "food", "amount": "1200", "sources": [{"account_id": "wallet:alice"}],
+    "to": "restaurant:luigi", "splits": [{"account_id": "fees", "kind": "fee", "share": "10/100"}]}]}'
+
+example_curl() {
+    local transactions=https://${JANGBU_HTTP_ENDPOINTS%%,*}/v1/ledgers/eur/transactions
+    local put=(curl -sS --fail-with-body --cacert "$JANGBU_CA" --cert "$JANGBU_CERT" --key "$JANGBU_KEY" -X PUT)
+    local top_up='{"items": [{"amount": "5000", "sources": [{"account_id": "bank"}], "to": "wallet:alice"}]}'
+    "${put[@]}" "$transactions/top-up-1" --json "$top_up" | print_status
+    "${put[@]}" "$transactions/order:17" --json "$ORDER" | print_status
+}
+
+example_command_line() {
+    jangbu transaction pay top-up-1 --ledger eur --from bank --to wallet:alice --amount 50.00 -o json | print_status
+    jangbu transaction pay order:17 --ledger eur --file - -o json <<<"$ORDER" | print_status
+}
+
+print_status() {
+    python3 -c 'import json, sys; print(json.load(sys.stdin)["status"])'
+}
+
+declare_eur() {
+    in_dev_shell jangbu ledger apply rust/examples/eur.toml --timeout 60s >/dev/null
+}
+
+# Fails unless the command succeeds, and its lines, joined by spaces, match the pattern.
+expect_output() { # PATTERN COMMAND…
+    local output
+    output=$(in_dev_shell "${@:2}" | paste -s -d ' ')
+    [[ $output =~ ^$1$ ]] || fail "$2 printed \"$output\" instead of \"$1\""
+}
+
+test_example() {
+    say "the example with names, in seven forms"
+    prepare_typescript
+    prepare_java
+    prepare_go
+    start_cluster
+    declare_eur
+    expect_output "created created" example_command_line
+    expect_output "exists exists" example_curl
+    # A library raises an error if either step differs from the booked one. Rust's example prints nothing, so it runs
+    # before the examples that print the wallet's balance.
+    expect_output "" example_rust
+    local language
+    for language in python typescript java go; do
+        expect_output "exists 3800" "example_$language"
+    done
 }
 
 test_recipes() {

@@ -40,7 +40,7 @@ typescript  spare     4        1      clients/typescript clients/conformance cli
 java        spare     3        1      clients/java clients/conformance clients/test.sh tests/released
 go          spare     3        2      clients/go clients/conformance clients/test.sh tests/released
 http        spare     2        1      node/src/api clients docs/guides/recipes docs/concepts ops/deploy/nginx tests/fixtures
-ecosystems  spare     2        2      node/src/api/http/openapi.json clients/conformance/generated clients/typescript
+ecosystems  spare     3        4      node/src/api/http/openapi.json clients
 publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md docs/operating/rebooking.md docs/operating/incorrect-payments.md
 tlog        spare     1        1      services/tlog docs/guides/transparency-log.md
 fraud       spare     2        1      services/fraud docs/guides/fraud.md
@@ -178,6 +178,8 @@ suite_http() {
 
 suite_ecosystems() {
     build_for "all programs" --bins
+    build_for "the Rust example with names" --example pay_by_name
+    stage "one example in seven forms" clients/test.sh --example
     stage "generated clients for PHP and Ruby" clients/test.sh --generated
     stage "the TypeScript package" clients/typescript/test/package.sh
 }

@@ -3,12 +3,19 @@
 import json
 import os
 import subprocess
+from pathlib import Path
 
 
 def dev(*words):
     """Runs a command of `jangbu dev`, and returns its JSON."""
     command = ["jangbu", "dev", *words, "--dir", os.environ["CLUSTER"], "--timeout", "60s", "-o", "json"]
     return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+
+
+def declare_ledger():
+    """Declares ledger 700, unless it is declared."""
+    command = ["jangbu", "ledger", "apply", Path(__file__).with_name("ledger-700.toml"), "--timeout", "60s"]
+    subprocess.run(command, env=os.environ | dev("env"), check=True, stdout=subprocess.DEVNULL)
 
 
 NODES = [node["api"] for node in dev("start")["nodes"]]

@@ -34,12 +34,14 @@ BEYOND_SCHEMAS = re.compile(
     r"|\b(user_data_64|closed_until): .*closing_period"
     # The same holds for the fields that each kind of step needs or rules out, and for the rules within an item.
     r"|is not allowed in a `\w+` step|are not allowed in a hold|is allowed only in"
-    r"|items\[\d+\]\.(code|to): is missing|must have at least one source|is already used by an earlier item"
+    r"|\]\.(code|to): is missing|must have at least one source|is already used by an earlier item"
     r"|must differ from the item's `to`|must be set if the item's amount is `all`|have too many legs"
     r"|^steps\[\d+\]\.(items|all|refund_id): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
     r"|must be neither 0 nor|share: must be a fraction from 0 to 1|\b(effective_at|closed_until): "
     # The rules of a group relate its steps to each other.
     r"|^steps\[\d+\]\.(linked|attempt|transaction_id): .*link"
+    # Only a ledger's declaration says which names are valid.
+    r"|isn't declared, or|is not a kind of|must have the form|without a key|^ledger: |\.ledger: is missing"
     # Schemas could state these rules, but only in ways that break generated clients (generate/portability.py).
     r"|must not contain control characters|must be true or omitted|must not be set together with"
     r"|unless `all` is set|a split needs `amount`|a condition needs `min_balance`"
@@ -55,6 +57,7 @@ DOCUMENT = call("GET", "/v1/openapi.json").json()
 ROUTES = {f"{verb.upper()} {path}": each for path, verbs in DOCUMENT["paths"].items() for verb, each in verbs.items()}
 REFUSED_ID = "1008"
 TRANSACTION = "/v1/ledgers/{ledger}/transactions/{transaction_id}"
+PATH_VALUES = {"id": 1001, "ledger": 700, "transaction_id": "ride-17", "refund_id": "case-4", "name": "wallet:alice"}
 succeeded = set()
 
 
@@ -67,6 +70,7 @@ def resolved(part):
 
 def seed():
     """The ids and the reference are those of the document's examples."""
+    cluster.declare_ledger()
     client = jangbu.Client(**cluster.SETTINGS, timeout=60)
     client.create_accounts([jangbu.Account(id=id, ledger=700, code=1, flags=("history",)) for id in (1001, 1002)])
     client.create_account(jangbu.Account(id=1003, ledger=700, code=1, reference="A-17"))
@@ -91,7 +95,7 @@ def check_names():
         assert set(detail.split(" are ")[-1].split(", ")) == set(documented), f"{request}: {detail}, not {documented}"
 
     for route, operation in ROUTES.items():
-        method, path = route.format(id=1001, ledger=700, transaction_id="ride-17", refund_id="case-4").split()
+        method, path = route.format(**PATH_VALUES).split()
         names = [each["name"] for each in map(resolved, operation["parameters"]) if each["in"] == "query"]
         check(names, method, f"{path}?unknown=1", {} if "requestBody" in operation else None)
         if "requestBody" in operation:
@@ -148,7 +152,7 @@ def before_call(context, case, kwargs):
 def check_unfiltered(route):
     """For a list that was empty under all generated filters."""
     body = {"ids": [REFUSED_ID]} if route == "POST /v1/refusals/lookup" else None
-    response = call(*route.format(id=1001).split(), body)
+    response = call(*route.format(**PATH_VALUES).split(), body)
     assert response.status_code == 200 and [] not in response.json().values(), f"no 2xx with records from {route}"
     operation = schemathesis.openapi.from_dict(DOCUMENT).find_operation_by_label(route)
     operation.validate_response(response)

@@ -3,9 +3,11 @@
 import re
 from itertools import groupby
 
-KEY_FIELDS = ("ledger", "transaction_id", "step", "refund_id")
-PATH = re.compile(r"/v1/ledgers/(\d+)/transactions/([^/]+)(?:/(capture|void)|/refunds/([^/]+))?")
+KEY_FIELDS = ("ledger", "ledger_name", "transaction_id", "step", "refund_id")
+PATH = re.compile(r"/v1/ledgers/(\w+)/transactions/([^/]+)(?:/(capture|void)|/refunds/([^/]+))?")
 LEDGER = 700
+#: The number of the ledger that a script refers to by a name.
+NAMED_LEDGER = 978
 ITEMS = [{"name": "fare", "amount": "5", "code": 1, "to": "2", "sources": [{"account_id": "1"}]}]
 #: The body of each kind of step, if its call gives none.
 BODIES = {
@@ -35,9 +37,16 @@ def key_of(step):
     return {name: step[name] for name in KEY_FIELDS if name in step}
 
 
+def ledger_field(ledger):
+    """Returns the field by which a step in a batch refers to a ledger, given the ledger's name or number."""
+    return {"ledger": int(ledger)} if str(ledger).isdigit() else {"ledger_name": ledger}
+
+
 def of_call(call):
     """Returns the step that a call must send, in the form of a batch."""
-    return {**key_of(call), "step": call["call"], **call["body"]}
+    key = key_of(call)
+    ledger = ledger_field(key.pop("ledger"))
+    return {**ledger, **key, "step": call["call"], **call["body"]}
 
 
 def of_group(call):
@@ -55,7 +64,7 @@ def of_request(method, path, body):
     if method != "PUT" or not found:
         return body.get("steps", [])
     ledger, transaction_id, route, refund_id = found.groups()
-    step = {"ledger": int(ledger), "transaction_id": transaction_id, **body}
+    step = {**ledger_field(ledger), "transaction_id": transaction_id, **body}
     if refund_id:
         return [{**step, "step": "refund", "refund_id": refund_id}]
     opening = "hold" if "hold" in body else "pay"
@@ -91,7 +100,7 @@ def refusal(given):
 
 def result(step, given):
     """Returns a step's result as a node sends it, with the fields that the script gives."""
-    fields = {**key_of(step), **given}
+    fields = {"ledger": NAMED_LEDGER, **key_of(step), **given}
     fields["items"] = [{"name": name, "amount": amount} for name, amount in fields.pop("amounts", {}).items()]
     if "refusal" in fields:
         fields["refusal"] = refusal(fields["refusal"])

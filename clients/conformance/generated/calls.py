@@ -8,6 +8,7 @@ import itertools
 import tempfile
 from functools import partial
 
+import cluster
 from client import COMMANDS, OPERATIONS, connect, generate
 
 U16_MAX = 2**16 - 1
@@ -114,6 +115,20 @@ def check_default_transfers(client):
     assert read("queryAccounts")["accounts"]
     assert read("queryTransfers")["transfers"]
     assert read("getChangeEvents")["events"]
+
+
+def check_names(client, **options):
+    call = partial(client.call, **options)
+    wallet = f"wallet:Aa._-{new_id()}".ljust(64, "n")
+    opened = call(201, "openNamedAccount", ledger="won", name=wallet)
+    split = {"account_id": f"wallet:{new_id()}", "kind": "fee", "share": "1/10"}
+    top_up = {"amount": "100", "to": wallet, "sources": [{"account_id": "bank"}], "splits": [split]}
+    step = {"ledger_name": "won", "transaction_id": new_name(), "step": "pay", "items": [top_up], "include_legs": True}
+    (result,) = call(200, "createTransactionSteps", {"steps": [step]})["results"]
+    assert result["legs"][0]["credit_account_name"] == wallet
+    account = call(200, "getNamedAccount", ledger=700, name=wallet)["account"]
+    assert (account["id"], account["balance"]) == (opened["id"], "90")
+    assert call(200, "listLedgers")["ledgers"][0]["name"] == "won"
 
 
 def check_documentation(client, **options):
@@ -250,12 +265,14 @@ def check_query_values(client):
 def check_client(client, without_cluster_id):
     check_default_transactions(client)
     check_default_transfers(client)
+    check_names(client)
     check_documentation(client)
     default_calls = client.take_calls_of_all_operations()
 
     check_largest_transactions(client)
     check_largest_transfers(client)
     check_largest_batches(client)
+    check_names(client, **WRITE_OPTIONS)
     check_documentation(client, **WRITE_OPTIONS)
     client.take_calls_of_all_operations()
 
@@ -269,6 +286,7 @@ def check_client(client, without_cluster_id):
 
 def main():
     assert COMMANDS, "the README has no command that generates a client"
+    cluster.declare_ledger()
     for language in COMMANDS:
         with tempfile.TemporaryDirectory() as directory:
             print(COMMANDS[language], flush=True)

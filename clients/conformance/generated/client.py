@@ -26,6 +26,8 @@ OPERATIONS = {
     for methods in json.loads(DOCUMENT.read_bytes())["paths"].values()
     for operation in methods.values()
 }
+#: This parameter is a string, because it may be a name. Everywhere else, `ledger` is a number.
+LEDGER_IN_PATH = {"$ref": "#/components/parameters/transaction_ledger"}
 #: The README's command for each language.
 COMMANDS = {found[1]: found[0] for found in re.finditer(r"openapi-generator-cli generate .*-g (\S+).*", README)}
 DRIVERS = {"php": "driver.php", "ruby": "driver.rb"}
@@ -75,6 +77,8 @@ class Client:
 
     def call(self, status, operation, body=None, **arguments):
         """Returns the result. The response must have this status, and the result must have all of the response."""
+        if LEDGER_IN_PATH in OPERATIONS[operation]["parameters"]:
+            arguments["ledger"] = str(arguments["ledger"])
         command = {"operation": operation, "arguments": arguments}
         if body is not None:
             model = body_model(operation)

@@ -1,13 +1,9 @@
 # Opens two accounts and pays from one to the other: python3 examples/pay.py
 # Its cluster: JANGBU_HTTP_ENDPOINTS, the listen.api of each node, separated by commas.
 # Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
-import os
-
 import jangbu
 
-nodes = os.environ["JANGBU_HTTP_ENDPOINTS"].split(",")
-ca, certificate, key, token = (os.getenv(f"JANGBU_{name}") for name in ("CA", "CERT", "KEY", "TOKEN"))
-with jangbu.Client(nodes, ca=ca, certificate=certificate, key=key, token=token) as client:
+with jangbu.Client.from_env() as client:
     for id in (1, 2):
         client.create_account(jangbu.Account(id=id, ledger=700, code=1))
     # In an application, this is the order's number. A retry with the same number never moves money twice.

@@ -2,6 +2,7 @@
 
 from datetime import datetime
 from enum import Enum, IntEnum
+from uuid import UUID
 
 import pytest
 
@@ -32,6 +33,51 @@ def test_no_argument_of_a_read_changes_the_meaning_of_its_url(client):
         for value in ("3?read=local#", 2.0**53, True, -1, 2**128, datetime(2026, 2, 1)):
             with pytest.raises(jangbu.InvalidRequest, match=f": {field}: "):
                 call(value)
+
+
+def test_a_number_in_a_string_a_uuid_none_or_a_path_is_not_a_name(client):
+    eur = client.ledger("eur")
+    key = UUID("abcdef01-2345-4789-abcd-ef0123456789")
+
+    def pay(**fields):
+        return eur.pay("a", [jangbu.Item(amount=5, **fields)])
+
+    for field, call in [
+        ("name", eur.account),
+        ("name", eur.open),
+        ("sources", lambda value: pay(sources=[value])),
+        ("sources", lambda value: pay(sources=[jangbu.Source(value)])),
+        ("splits", lambda value: pay(splits=[jangbu.Split(value, rest=True)])),
+        ("conditions", lambda value: eur.capture("a", jangbu.ALL, conditions=[jangbu.Condition(value, max_debits=5)])),
+    ]:
+        ambiguous = (None, "None", "", "17", "0x11", key, str(key), key.hex)
+        unsafe = ("..", "a/b", "a:b?c", "a:%2F", "a:", "a:b\n", "a:é", "a:" + "b" * 63)
+        for value in ambiguous + unsafe:
+            with pytest.raises(jangbu.InvalidRequest, match=field):
+                call(value)
+    for field, call in [
+        ("ledger", lambda: client.ledger(None)),
+        ("ledger", lambda: client.ledger("978")),
+        ("ledger", lambda: client.ledger("eur/..")),
+        ("name", lambda: eur.account(17)),
+        (r"items\[0\].to", lambda: pay(to="17")),
+        (r"items\[0\].kind", lambda: pay(kind=3)),
+        (r"items\[0\].sources", lambda: pay(sources="bank")),
+    ]:
+        with pytest.raises(jangbu.InvalidRequest, match=f": {field}: "):
+            call()
+
+
+def test_from_env_needs_nodes_ignores_empty_variables_and_prefers_arguments(monkeypatch):
+    monkeypatch.setenv("JANGBU_HTTP_ENDPOINTS", " , ")
+    with pytest.raises(jangbu.InvalidRequest, match="JANGBU_HTTP_ENDPOINTS: is not set"):
+        jangbu.Client.from_env()
+    monkeypatch.setenv("JANGBU_HTTP_ENDPOINTS", "127.0.0.1:1, 127.0.0.1:2")
+    monkeypatch.setenv("JANGBU_CA", "")
+    monkeypatch.setenv("JANGBU_CLUSTER_ID", "invalid")
+    with pytest.raises(jangbu.InvalidRequest, match="cluster_id"):
+        jangbu.Client.from_env()
+    assert isinstance(jangbu.AsyncClient.from_env(cluster_id="a1" * 16), jangbu.AsyncClient)
 
 
 def test_a_refusal_names_the_invalid_field(client):

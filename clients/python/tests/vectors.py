@@ -178,12 +178,17 @@ async def make(client, call):
         found = await done(client.transactions(call["ledger"]).get_refusal(call["transaction_id"]))
         return {"cause": found.cause, **numbers_field(found)} if found else "absent"
     if "transaction_id" in call:
-        return step_report(await done(step(client.transactions(call["ledger"]), call)))
+        return step_report(await done(step(client.ledger(call["ledger"]), call)))
     if name == "group":
         members = [step(jangbu.Steps(member["ledger"]), member) for member in call["steps"]]
         include_legs = call.get("include_legs", False)
         results = await done(client.together(*members, attempt=call.get("attempt"), include_legs=include_legs))
         return [step_report(result) if include_legs else result.state for result in results]
+    if name == "open_account":
+        opened = await done(client.ledger(call["ledger"]).open(call["name"]))
+        return [opened.status, str(opened.id)]
+    if name == "get_named_account":
+        return str((await done(client.ledger(call["ledger"]).account(call["name"]))).balance)
     if name == "account_id":
         return str(jangbu.account_id(bytes.fromhex(call["secret"]), call["ledger"], call["key"]))
     if name == "close_period":
@@ -250,15 +255,19 @@ def keywords(fields):
         elif name == "conditions":
             arguments[name] = [condition(element) for element in value]
         elif name in ("account_id", "amount", "effective_at", "max", "to"):
-            arguments[name] = jangbu.ALL if value == "all" else int(value)
+            arguments[name] = jangbu.ALL if value == "all" else number_or_name(value)
     return arguments
+
+
+def number_or_name(text):
+    return text if text[0].isalpha() else int(text)
 
 
 def condition(fields):
     if "unchanged" in fields:
         balances = {name: int(value) for name, value in fields["unchanged"].items()}
         return jangbu.Condition.unchanged(jangbu.Account(int(fields["account_id"]), 700, 1, **balances))
-    return jangbu.Condition(**{name: int(value) for name, value in fields.items()})
+    return jangbu.Condition(**{name: number_or_name(value) for name, value in fields.items()})
 
 
 def step_report(result):

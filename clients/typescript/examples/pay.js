@@ -3,9 +3,7 @@
 // Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
 import { Client } from "jangbu";
 
-const nodes = process.env.JANGBU_HTTP_ENDPOINTS?.split(",") ?? [];
-const { JANGBU_CA: caFile, JANGBU_CERT: certificateFile, JANGBU_KEY: keyFile, JANGBU_TOKEN: token } = process.env;
-const client = new Client(nodes, { caFile, certificateFile, keyFile, token });
+const client = Client.fromEnv();
 for (const id of [1n, 2n]) await client.createAccount({ id, ledger: 700, code: 1 });
 
 // In an application, this is the order's number. A retry with the same number never moves money twice.

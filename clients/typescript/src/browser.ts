@@ -5,6 +5,9 @@ import type { ConnectionPool, CurrentTls, HttpRequest, HttpResponse, RunInContex
 
 export const randomBytes = (count: number): Uint8Array => crypto.getRandomValues(new Uint8Array(count));
 
+// Browsers have no environment variables.
+export const environment: Partial<Record<string, string>> = {};
+
 // Browsers have no asynchronous context.
 export const runOutsideCallers: RunInContext = (action) => action();
 export const captureContext = (): RunInContext => runOutsideCallers;

@@ -2,9 +2,12 @@
 //
 // Not here: batching and deadlines (queue.ts), retries (cluster.ts).
 
+import { environment } from "#platform";
+
 import { Absent, Cluster } from "./cluster.ts";
 import { InvalidRequest, Refused } from "./errors.ts";
 import { IdGenerator } from "./ids.ts";
+import { Ledger } from "./ledger.ts";
 import type {
   AccountFilter, AttemptOptions, CallOptions, Closing, EventsOptions, QueryFilter, Settings, StepResult,
 } from "./options.ts";
@@ -17,7 +20,9 @@ import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } fr
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.ts";
 import type { Step } from "./steps.ts";
 import { Transactions, together } from "./transactions.ts";
-import type { Account, BalanceAt, Created, Events, NewAccount, NewTransfer, Transfer, TransferFlag } from "./types.ts";
+import type {
+  Account, BalanceAt, Created, Declaration, Events, NewAccount, NewTransfer, Transfer, TransferFlag,
+} from "./types.ts";
 
 /** The type of a collection's records, by the collection's name in paths and in responses. */
 interface Records {
@@ -107,6 +112,29 @@ export class Client {
   }
 
   /**
+   * Returns a client for the comma-separated nodes in `JANGBU_HTTP_ENDPOINTS`, which `jangbu dev env` sets. It also
+   * reads `JANGBU_CA`, `JANGBU_CERT`, `JANGBU_KEY`, `JANGBU_TOKEN`, `JANGBU_TOKEN_FILE` and `JANGBU_CLUSTER_ID`, unless
+   * they are empty. `settings` take precedence. Not supported in browsers.
+   */
+  static fromEnv(settings: Settings = {}): Client {
+    const variable = (name: string) => environment[name] || undefined;
+    const nodes = variable("JANGBU_HTTP_ENDPOINTS")?.match(/[^\s,]+/g);
+    if (!nodes) {
+      const advice = 'for a development cluster, run eval "$(jangbu dev env)"';
+      throw new InvalidRequest("JANGBU_HTTP_ENDPOINTS", `is not set; ${advice}`);
+    }
+    return new Client(nodes, {
+      caFile: variable("JANGBU_CA"),
+      certificateFile: variable("JANGBU_CERT"),
+      keyFile: variable("JANGBU_KEY"),
+      token: variable("JANGBU_TOKEN"),
+      tokenFile: variable("JANGBU_TOKEN_FILE"),
+      clusterId: variable("JANGBU_CLUSTER_ID"),
+      ...settings,
+    });
+  }
+
+  /**
    * Closes the connections. Writes that were already sent fail with `OutcomeUnknown`, and all other calls fail with
    * `Unavailable`.
    */
@@ -118,6 +146,11 @@ export class Client {
   /** Returns a new account or transfer id, greater than all of this client's earlier ids. Store it before use. */
   nextId(): bigint {
     return this.#ids.next();
+  }
+
+  /** Returns a handle for the transactions and the named accounts in a ledger, given its name or number. */
+  ledger(ledger: number | string): Ledger {
+    return new Ledger(ledger, this.#settings.read, (call, options) => this.#call(call, options));
   }
 
   /** Returns a handle for paying, holding, capturing, voiding, refunding and reading transactions in a ledger. */
@@ -222,6 +255,16 @@ export class Client {
   }
 
   // --- reads
+
+  /** Returns the declarations of the ledgers that the client was granted, in the order of their numbers. */
+  async ledgers(options?: CallOptions): Promise<Declaration[]> {
+    const parse = (response: unknown) => {
+      const { ledgers } = response as { ledgers?: Declaration[] };
+      if (!ledgers) throw new TypeError("the ledgers are missing");
+      return ledgers;
+    };
+    return this.#call({ request: { method: "GET", path: `/v1/ledgers?read=${this.#settings.read}`, parse } }, options);
+  }
 
   /** Returns the account with its balances, or `undefined` if it doesn't exist. */
   async getAccount(id: bigint, options?: CallOptions): Promise<Account | undefined> {

@@ -81,6 +81,8 @@ export class StepRefused extends Refused<StepResult> {
   readonly item?: string;
   /** The id of the account that caused the refusal, if applicable. */
   readonly accountId?: bigint;
+  /** The name of that account, if it has one. */
+  readonly accountName?: string;
   /** The time of the refusal, in nanoseconds since 1970. */
   readonly timestamp?: bigint;
   /** The lowest or highest value that was allowed, if a bound, the account's limit or a lack of funds was the cause. */
@@ -107,6 +109,7 @@ export class StepRefused extends Refused<StepResult> {
     this.cause = cause;
     this.item = stored?.item;
     this.accountId = stored?.accountId;
+    this.accountName = stored?.accountName;
     this.timestamp = stored?.timestamp;
     this.limit = stored?.limit;
     this.before = stored?.before;

@@ -13,5 +13,6 @@ export type * from "./options.ts";
 export type * from "./types.ts";
 // Both modules have a `StepResult`. The public one extends the generated one.
 export type { StepResult } from "./options.ts";
+export type { Ledger } from "./ledger.ts";
 export type { Step } from "./steps.ts";
 export type { Transactions } from "./transactions.ts";

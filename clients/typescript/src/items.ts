@@ -3,6 +3,7 @@
 // Only the type and the range of each value are checked here. A node checks whether the values fit together.
 
 import { InvalidRequest } from "./errors.ts";
+import { type LedgerKey, toAccount, toKind, toLedgerName } from "./names.ts";
 import { ALL, toDecimal, toFields } from "./records.ts";
 import { isObject } from "./stringify.ts";
 
@@ -19,13 +20,14 @@ export interface ItemJson {
 type Table = Record<string, (path: string, value: unknown) => unknown>;
 
 const SOURCE: Table = {
-  account_id: toDecimal,
+  account_id: toAccount,
   max: toDecimal,
   up_to_balance: toFlag,
 };
 const SPLIT: Table = {
-  account_id: toDecimal,
+  account_id: toAccount,
   code: toCode,
+  kind: toKind,
   amount: toDecimal,
   share: toShare,
   rest: toFlag,
@@ -34,12 +36,13 @@ const ITEM: Table = {
   name: (path, name) => (name === "" ? undefined : toName(path, name)),
   amount: (path, amount) => (amount === ALL ? "all" : toDecimal(path, amount)),
   code: toCode,
+  kind: toKind,
   sources: (path, sources) => toList(path, sources, SOURCE),
-  to: toDecimal,
+  to: toAccount,
   splits: (path, splits) => toList(path, splits, SPLIT),
 };
 const CONDITION: Table = {
-  account_id: toDecimal,
+  account_id: toAccount,
   min_balance: toSignedDecimal,
   max_balance: toSignedDecimal,
   max_debits: toDecimal,
@@ -64,6 +67,12 @@ export function toConditions(conditions: unknown): object[] {
 export function toName(path: string, value: unknown): string {
   if (typeof value === "string" && NAME.test(value)) return value;
   throw new InvalidRequest(path, "must be 1 to 64 characters from A-Za-z0-9._:- and begin with a letter or digit");
+}
+
+/** Returns the field by which a step refers to a ledger, given the ledger's name or number. */
+export function toLedgerKey(ledger: unknown): LedgerKey {
+  if (typeof ledger === "string") return { ledger_name: toLedgerName(ledger) };
+  return { ledger: toWhole("ledger", ledger, 32) };
 }
 
 /** Returns a number, or throws unless it is an unsigned integer of at most `bits` bits. */

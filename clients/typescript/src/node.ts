@@ -16,6 +16,8 @@ import type { Resolver } from "./resolver.ts";
 export { randomBytes } from "node:crypto";
 export { Resolver } from "./resolver.ts";
 
+export const environment: Partial<Record<string, string>> = process.env;
+
 /** Captures the current stores of every `AsyncLocalStorage`, which is where tracers keep the active span. */
 export function captureContext(): RunInContext {
   const resource = new AsyncResource("JangbuCall");

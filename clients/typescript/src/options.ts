@@ -37,8 +37,8 @@ export interface Item {
 }
 
 /** An account that pays for an item. It pays whatever the preceding sources didn't cover, up to its limits. */
-export interface Source {
-  accountId: bigint;
+export interface Source<Id = bigint> {
+  accountId: Id;
   /** The maximum amount that the account pays. */
   max?: bigint;
   /** Whether the account pays at most its available balance, leaving the remainder to the next source. */
@@ -57,12 +57,35 @@ export interface Split {
   rest?: boolean;
 }
 
+/** An account's id, or its name in a declared ledger, such as `"wallet:alice"`. */
+export type IdOrName = bigint | string;
+
+/** An `Item` that may have names in place of ids, and a `kind` in place of a code. Every `Item` is one. */
+export interface NamedItem extends Omit<Item, "sources" | "to" | "splits"> {
+  /**
+   * A kind of transfer, instead of `code`. If `to` is a name, the default is the item's name up to its first colon, or
+   * `payment` if the item has no name.
+   */
+  kind?: string;
+  sources?: readonly Source<IdOrName>[];
+  to?: IdOrName;
+  splits?: readonly NamedSplit[];
+}
+
+/** A `Split` that may have a name in place of an id, and a `kind` in place of a code. */
+export interface NamedSplit extends Omit<Split, "accountId" | "code"> {
+  accountId: IdOrName;
+  code?: number;
+  /** A kind of transfer, instead of `code`. For a named account, the default is the same as in `NamedItem.kind`. */
+  kind?: string;
+}
+
 /**
  * A condition on one account in the step's ledger. A condition has `accountId` and exactly one other field. The four
  * bounds are inclusive, are given in the ledger's smallest unit, and are checked after the step's last leg.
  */
-export interface Condition {
-  accountId: bigint;
+export interface Condition<Id = bigint> {
+  accountId: Id;
   /** The lower bound on posted credits minus posted and pending debits. It may be negative. */
   minBalance?: bigint;
   /** The upper bound on posted and pending credits minus posted debits. It may be negative. */
@@ -91,26 +114,26 @@ export interface StepDetails {
   memo?: string;
 }
 
-export interface ConditionalDetails extends StepDetails {
+export interface ConditionalDetails<Id = bigint> extends StepDetails {
   /**
    * Up to eight conditions that must be met. A retried step returns its stored result, regardless of its conditions.
    */
-  conditions?: readonly Condition[];
+  conditions?: readonly Condition<Id>[];
 }
 
-export interface PostingDetails extends ConditionalDetails {
+export interface PostingDetails<Id = bigint> extends ConditionalDetails<Id> {
   /** The past time at which the step is effective for reporting. A bigint is interpreted as nanoseconds since 1970. */
   effectiveAt?: Date | bigint;
 }
 
-export interface HoldDetails extends ConditionalDetails {
+export interface HoldDetails<Id = bigint> extends ConditionalDetails<Id> {
   /** The number of seconds until the hold expires. By default, it never expires. */
   timeout?: number;
 }
 
 export interface StepOptions extends StepDetails, AttemptOptions {}
-export interface PostingOptions extends PostingDetails, AttemptOptions {}
-export interface HoldOptions extends HoldDetails, AttemptOptions {}
+export interface PostingOptions<Id = bigint> extends PostingDetails<Id>, AttemptOptions {}
+export interface HoldOptions<Id = bigint> extends HoldDetails<Id>, AttemptOptions {}
 
 /** The result of one step of a transaction. */
 export interface StepResult extends StepResultFields {

@@ -504,7 +504,8 @@ function classOf(call: NewCall): CallClass {
 }
 
 const queueOverloaded = (message: string) => new Overloaded(RETRY_AFTER_MS, message, { isLocal: true });
-const isWrite = ({ ids = [], request }: NewCall) => ids.length > 0 || request.isStep || request.isGroup;
+const isWrite = ({ ids = [], request }: NewCall) =>
+  ids.length > 0 || request.isStep || request.isGroup || request.isOpening;
 const isWriteInDoubt = (call: Call) => call.inDoubt && isWrite(call);
 const isUnserved = (error: Error) => error instanceof Unavailable || error instanceof Overloaded;
 

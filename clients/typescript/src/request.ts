@@ -14,6 +14,8 @@ export interface Request<Value = unknown> {
   isStep?: boolean;
   /** Whether the request books a group of linked steps. */
   isGroup?: boolean;
+  /** Whether the request opens a named account, whose id only the response has. */
+  isOpening?: boolean;
   /** Returns the result in a response that `fromJson` has converted. Throws if the response doesn't fit the request. */
   parse: (response: unknown) => Value;
 }

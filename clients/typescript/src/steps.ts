@@ -3,16 +3,16 @@
 // Not here: the requests and their outcomes (transactions.ts).
 
 import { InvalidRequest } from "./errors.ts";
-import { type ItemJson, toConditions, toItems, toName, toWhole } from "./items.ts";
-import type { HoldDetails, Item, PostingDetails, StepDetails, StepResult } from "./options.ts";
+import { type ItemJson, toConditions, toItems, toLedgerKey, toName, toWhole } from "./items.ts";
+import type { LedgerKey } from "./names.ts";
+import type { HoldDetails, IdOrName, NamedItem, PostingDetails, StepDetails, StepResult } from "./options.ts";
 import { ALL, refuseUnknown, toText, toTime } from "./records.ts";
 import { isObject } from "./stringify.ts";
 
 export type StepKind = StepResult["step"];
 
 /** The fields that identify a step, with their names in JSON. */
-export interface StepKey {
-  ledger: number;
+export interface StepKey extends LedgerKey {
   transaction_id: string;
   step: StepKind;
   refund_id?: string;
@@ -36,7 +36,7 @@ export class Step {
   readonly route: string;
   readonly body: StepBody;
 
-  constructor(key: StepKey, route: string, fields: StepBody, details: PostingDetails = {}) {
+  constructor(key: StepKey, route: string, fields: StepBody, details: PostingDetails<IdOrName> = {}) {
     const { conditions, effectiveAt, reference, memo, ...unknown } = checkedOptions(details);
     for (const name of ["attempt", "includeLegs", "timeoutMs", "signal"]) {
       if (name in unknown) throw new InvalidRequest(name, "applies to the whole group: pass it to `together`");
@@ -61,23 +61,27 @@ export class Step {
  * `Transactions`, except `attempt`, `includeLegs`, `timeoutMs` and `signal`, which apply to the whole group.
  */
 export class Steps {
+  /** The ledger's number. It is 0 if the ledger was given by its name. */
   readonly ledger: number;
+  readonly #ledger: LedgerKey;
 
-  constructor(ledger: number) {
-    this.ledger = toWhole("ledger", ledger, 32);
+  /** `ledger` is the ledger's name or number. */
+  constructor(ledger: number | string) {
+    this.#ledger = toLedgerKey(ledger);
+    this.ledger = this.#ledger.ledger ?? 0;
   }
 
-  pay(transactionId: string, items: readonly Item[], details?: PostingDetails): Step {
+  pay(transactionId: string, items: readonly NamedItem[], details?: PostingDetails<IdOrName>): Step {
     return new Step(this.#key(transactionId, "pay"), "", { items: toItems(items) }, details);
   }
 
-  hold(transactionId: string, items: readonly Item[], details: HoldDetails = {}): Step {
+  hold(transactionId: string, items: readonly NamedItem[], details: HoldDetails<IdOrName> = {}): Step {
     const { timeout = 0, ...others } = checkedOptions(details);
     const hold = timeout === 0 ? {} : { timeout: toWhole("timeout", timeout, 32) };
     return new Step(this.#key(transactionId, "hold"), "", { hold, items: toItems(items) }, others);
   }
 
-  capture(transactionId: string, items: readonly Item[] | typeof ALL, details?: PostingDetails): Step {
+  capture(transactionId: string, items: readonly NamedItem[] | typeof ALL, details?: PostingDetails<IdOrName>): Step {
     const selection = items === ALL ? { all: true } : { items: toItems(items) };
     return new Step(this.#key(transactionId, "capture"), "/capture", selection, details);
   }
@@ -88,7 +92,8 @@ export class Steps {
   }
 
   refund(
-    transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, details?: PostingDetails,
+    transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL,
+    details?: PostingDetails<IdOrName>,
   ): Step {
     const key = { ...this.#key(transactionId, "refund"), refund_id: toName("refund_id", refundId) };
     const selection = amounts === ALL ? { all: true } : { items: toRefundItems(amounts) };
@@ -96,7 +101,7 @@ export class Steps {
   }
 
   #key(transactionId: string, step: StepKind): StepKey {
-    return { ledger: this.ledger, transaction_id: toName("transaction_id", transactionId), step };
+    return { ...this.#ledger, transaction_id: toName("transaction_id", transactionId), step };
   }
 }
 

@@ -7,9 +7,10 @@
 
 import { Absent } from "./cluster.ts";
 import { AlreadyBooked, HoldEnded, InvalidRequest, NotAllowed, StepRefused } from "./errors.ts";
-import { type ItemJson, toName, toWhole } from "./items.ts";
+import { type ItemJson, toLedgerKey, toName, toWhole } from "./items.ts";
+import { type LedgerKey, isInLedger, ledgerPath } from "./names.ts";
 import type {
-  AttemptOptions, CallOptions, HoldOptions, Item, PostingOptions, StepOptions, StepResult,
+  AttemptOptions, CallOptions, HoldOptions, IdOrName, NamedItem, PostingOptions, StepOptions, StepResult,
 } from "./options.ts";
 import { BATCHED_EVENTS_MAX } from "./queue.ts";
 import type { ALL } from "./records.ts";
@@ -20,7 +21,7 @@ import { stringifiable } from "./stringify.ts";
 import type { BookedStep, StepRefusal, Transaction } from "./types.ts";
 
 /** Queues a call in the client, and refuses options that it doesn't know. */
-type Submit = <Value>(call: NewCall<Value>, options?: CallOptions) => Promise<Value>;
+export type Submit = <Value>(call: NewCall<Value>, options?: CallOptions) => Promise<Value>;
 
 /** The fields that every step of a call gets from the call's options. */
 interface CallFields {
@@ -63,29 +64,35 @@ const REFUND_BATCHES = newStepBatches();
  * arguments.
  */
 export class Transactions {
+  readonly #ledger: LedgerKey;
   readonly #steps: Steps;
   readonly #read: string;
   readonly #submit: Submit;
 
-  constructor(ledger: number, read: string, submit: Submit) {
+  constructor(ledger: number | string, read: string, submit: Submit) {
+    this.#ledger = toLedgerKey(ledger);
     this.#steps = new Steps(ledger);
     this.#read = read;
     this.#submit = submit;
   }
 
   /** Moves the funds for all items immediately. The application chooses the id, which is unique within the ledger. */
-  async pay(transactionId: string, items: readonly Item[], options?: PostingOptions): Promise<StepResult> {
+  async pay(
+    transactionId: string, items: readonly NamedItem[], options?: PostingOptions<IdOrName>,
+  ): Promise<StepResult> {
     return this.#put((details) => this.#steps.pay(transactionId, items, details), options);
   }
 
   /** Reserves the funds for the items. Fails with `HoldEnded` if the transaction has been voided or has expired. */
-  async hold(transactionId: string, items: readonly Item[], options: HoldOptions = {}): Promise<StepResult> {
+  async hold(
+    transactionId: string, items: readonly NamedItem[], options: HoldOptions<IdOrName> = {},
+  ): Promise<StepResult> {
     return this.#put((details) => this.#steps.hold(transactionId, items, details), options);
   }
 
   /** Posts a hold. `items` is `ALL`, or lists every held item with its final amount, plus any new items. */
   async capture(
-    transactionId: string, items: readonly Item[] | typeof ALL, options?: PostingOptions,
+    transactionId: string, items: readonly NamedItem[] | typeof ALL, options?: PostingOptions<IdOrName>,
   ): Promise<StepResult> {
     return this.#put((details) => this.#steps.capture(transactionId, items, details), options);
   }
@@ -101,7 +108,8 @@ export class Transactions {
    * an amount of 0 are skipped, but a refund that wouldn't move any money is refused.
    */
   async refund(
-    transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, options?: PostingOptions,
+    transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL,
+    options?: PostingOptions<IdOrName>,
   ): Promise<StepResult> {
     return this.#put((details) => this.#steps.refund(transactionId, refundId, amounts, details), options);
   }
@@ -147,7 +155,7 @@ export class Transactions {
     const path = this.#path(toName("transaction_id", transactionId));
     const parse = (response: unknown) => {
       const page = response as TransactionPage;
-      const isOwn = page.ledger === this.#steps.ledger && page.transactionId === transactionId;
+      const isOwn = isInLedger(page, this.#ledger) && page.transactionId === transactionId;
       if (!isOwn || !Array.isArray(page.steps)) throw new TypeError("the page belongs to a different transaction");
       if (page.next && !page.next.startsWith(`${path}?`)) {
         throw new TypeError("the next page belongs to a different list");
@@ -158,7 +166,7 @@ export class Transactions {
   }
 
   #path(transactionId: string): string {
-    return `/v1/ledgers/${this.#steps.ledger}/transactions/${transactionId}`;
+    return `${ledgerPath(this.#ledger)}/transactions/${transactionId}`;
   }
 
   /** Sends one step, and a small step perhaps in a batch. `build` gets the options that describe the step itself. */
@@ -259,7 +267,7 @@ function indexAtFault(results: StepResult[]): number | undefined {
 function checkedResult(result: unknown, sent: SentStep): StepResult {
   const { ledger, transactionId, step, refundId, status, booked, state, items, refusal } = result as StepResult;
   const { legs = [] } = result as Partial<StepResult>;
-  const isOwnTransaction = ledger === sent.ledger && transactionId === sent.transaction_id;
+  const isOwnTransaction = isInLedger(result as StepResult, sent) && transactionId === sent.transaction_id;
   const isOwnStep = isOwnTransaction && step === sent.step && refundId === sent.refund_id;
   if (!isOwnStep) throw new TypeError("the result belongs to a different step");
   if (typeof status !== "string" || typeof booked !== "boolean") throw new TypeError("the result is incomplete");

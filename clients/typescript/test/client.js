@@ -307,6 +307,27 @@ test("an argument of a step that isn't understood is refused by name", async (t)
   await refuses("closed_until", client.createTransfer({ ...payment(1n), closedUntil: new Date() }));
 });
 
+test("a number in a string, a UUID, undefined or a path is not a name", async (t) => {
+  const { client } = await start(t, { timeoutMs: 100 });
+  const eur = client.ledger("eur");
+  const refuses = (field, call) => assert.rejects(call, { name: "InvalidRequest", field });
+  const pay = (item, options) => eur.pay("a", [{ amount: 5n, ...item }], options);
+  const uuid = "abcdef01-2345-4789-abcd-ef0123456789";
+  const ambiguous = [null, 17, "", "17", "0x11", uuid, uuid.replaceAll("-", ""), ["bank"]];
+  const unsafe = ["..", "a/b", "a:b?c", "a:%2F", "a:", "a:b\n", "a:é", `a:${"b".repeat(63)}`];
+  for (const name of [...ambiguous, ...unsafe]) {
+    await refuses("name", eur.account(name));
+    await refuses("name", eur.open(name));
+    await refuses("items[0].to", pay({ to: name }));
+    await refuses("items[0].sources[0].account_id", pay({ sources: [{ accountId: name }] }));
+    await refuses("items[0].splits[0].account_id", pay({ splits: [{ accountId: name }] }));
+    await refuses("conditions[0].account_id", pay({}, { conditions: [{ accountId: name }] }));
+  }
+  await refuses("name", eur.account(undefined));
+  await refuses("items[0].kind", pay({ kind: null }));
+  for (const name of [undefined, null, "978", "eur/.."]) await refuses("ledger", async () => client.ledger(name));
+});
+
 test("an unknown filter or option is refused by name, before anything is sent", async () => {
   const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
   const orders = client.transactions(700);

@@ -25,13 +25,18 @@ function argumentsOf(body) {
   const bigints = ["to", "max", "min_balance", "max_balance", "max_debits", "max_credits"];
   const convert = (name, value) => {
     if (name === "amount" && value === "all") return ALL;
-    return bigints.includes(name) ? BigInt(value) : value;
+    // `fromJson` would read `account_id` as a decimal, and passes `accountId` on.
+    if (/^[a-z]/.test(value?.account_id ?? "")) {
+      const { account_id: accountId, ...others } = value;
+      return { accountId, ...others };
+    }
+    return bigints.includes(name) && !/^[a-z]/.test(value) ? BigInt(value) : value;
   };
   return fromJson(JSON.parse(JSON.stringify(body), convert));
 }
 
 async function step(client, call, callOptions) {
-  return stepReport(await callStep(client.transactions(call.ledger), call, callOptions));
+  return stepReport(await callStep(client.ledger(call.ledger), call, callOptions));
 }
 
 /** Calls a step's method of `Transactions` or of `Steps`. */
@@ -91,6 +96,13 @@ const calls = {
   async get_refusal(client, { ledger, transaction_id: id }, options) {
     const found = await client.transactions(ledger).getRefusal(id, options);
     return found ? { cause: found.cause, numbers: numbersOf(found) } : "absent";
+  },
+  async open_account(client, { ledger, name }, options) {
+    const { status, id } = await client.ledger(ledger).open(name, options);
+    return [status, wide(id)];
+  },
+  async get_named_account(client, { ledger, name }, options) {
+    return wide((await client.ledger(ledger).account(name, options)).balance);
   },
   async account_id(_, { secret, ledger, key }) {
     return accountId(Buffer.from(secret, "hex"), ledger, key);

@@ -12,12 +12,16 @@ from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, OutcomeU
 from ._hook import Attempt
 from ._ids import IdGenerator, account_id
 from ._items import Item, Source, Split
+from ._ledger import AsyncLedger, Ledger
 from ._records import (
     Account,
+    AccountKind,
+    AccountLabel,
     BalanceAt,
     BookedStep,
     ChangeEvent,
     Created,
+    Declaration,
     Events,
     Hold,
     ItemAmount,
@@ -27,15 +31,17 @@ from ._records import (
     StepResult,
     Transaction,
     Transfer,
+    TransferKind,
 )
 from ._refused import AlreadyBooked, HoldEnded, Refused, StepRefused
 from ._steps import Step
 from ._transactions import AsyncTransactions, Steps, Transactions
 
 __all__ = [
-    "ALL", "Account", "AlreadyBooked", "AsyncClient", "AsyncTransactions", "Attempt", "BalanceAt", "BookedStep",
-    "ChangeEvent", "Client", "Condition", "Created", "Error", "Events", "HistoryChanged", "Hold", "HoldEnded",
-    "IdGenerator", "InvalidRequest", "Item", "ItemAmount", "ItemTotal", "Leg", "NotAllowed", "OutcomeUnknown",
-    "Overloaded", "Refused", "Source", "Split", "Step", "StepRefusal", "StepRefused", "StepResult", "Steps",
-    "Transaction", "Transactions", "Transfer", "Unavailable", "account_id",
+    "ALL", "Account", "AccountKind", "AccountLabel", "AlreadyBooked", "AsyncClient", "AsyncLedger", "AsyncTransactions",
+    "Attempt", "BalanceAt", "BookedStep", "ChangeEvent", "Client", "Condition", "Created", "Declaration", "Error",
+    "Events", "HistoryChanged", "Hold", "HoldEnded", "IdGenerator", "InvalidRequest", "Item", "ItemAmount", "ItemTotal",
+    "Ledger", "Leg", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused", "Source", "Split", "Step", "StepRefusal",
+    "StepRefused", "StepResult", "Steps", "Transaction", "Transactions", "Transfer", "TransferKind", "Unavailable",
+    "account_id",
 ]  # fmt: skip

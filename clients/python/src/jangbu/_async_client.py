@@ -10,7 +10,8 @@ from typing import Any, TypeVar
 from . import _calls, _steps
 from ._base import BaseClient
 from ._calls import Call, Filter
-from ._records import Account, BalanceAt, Created, Events, StepResult, Transfer
+from ._ledger import AsyncLedger
+from ._records import Account, BalanceAt, Created, Declaration, Events, StepResult, Transfer
 from ._request import Ticket
 from ._steps import Step
 from ._transactions import AsyncTransactions
@@ -36,6 +37,12 @@ class AsyncClient(BaseClient):
 
     async def close(self) -> None:
         self._dispatcher().close()
+
+    def ledger(self, ledger: int | str) -> AsyncLedger:
+        return AsyncLedger(ledger, self._read, self._call)
+
+    async def ledgers(self) -> list[Declaration]:
+        return await self._call(_calls.ledgers(self._read))
 
     def transactions(self, ledger: int) -> AsyncTransactions:
         return AsyncTransactions(ledger, self._read, self._call)

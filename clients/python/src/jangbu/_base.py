@@ -8,7 +8,7 @@ import os
 import re
 import ssl
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from ._cluster import Cluster
 from ._cluster_id import ClusterId
@@ -20,6 +20,16 @@ from ._tls import TlsSource
 from ._token import TokenSource
 
 Self = TypeVar("Self", bound="BaseClient")
+
+#: The environment variable of each setting that `from_env` reads, apart from the nodes.
+_VARIABLES = {
+    "ca": "JANGBU_CA",
+    "certificate": "JANGBU_CERT",
+    "key": "JANGBU_KEY",
+    "token": "JANGBU_TOKEN",
+    "token_file": "JANGBU_TOKEN_FILE",
+    "cluster_id": "JANGBU_CLUSTER_ID",
+}
 
 
 class BaseClient:
@@ -102,6 +112,20 @@ class BaseClient:
         self._timeout = timeout
         self._read = read
         self._ids = IdGenerator()
+
+    @classmethod
+    def from_env(cls: type[Self], **settings: Any) -> Self:
+        """Returns a client for the comma-separated nodes in `JANGBU_HTTP_ENDPOINTS`, which `jangbu dev env` sets.
+
+        It also reads `JANGBU_CA`, `JANGBU_CERT`, `JANGBU_KEY`, `JANGBU_TOKEN`, `JANGBU_TOKEN_FILE` and
+        `JANGBU_CLUSTER_ID`, unless they are empty. `settings` are passed to the constructor, and take precedence.
+        """
+        nodes = os.getenv("JANGBU_HTTP_ENDPOINTS", "").replace(",", " ").split()
+        if not nodes:
+            advice = 'for a development cluster, run eval "$(jangbu dev env)"'
+            raise InvalidRequest("JANGBU_HTTP_ENDPOINTS", f"is not set; {advice}")
+        found: dict[str, Any] = {setting: os.getenv(variable) or None for setting, variable in _VARIABLES.items()}
+        return cls(nodes, **(found | settings))
 
     def with_timeout(self: Self, timeout: float) -> Self:
         """Returns a client with a different timeout, in seconds.

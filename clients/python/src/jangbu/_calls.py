@@ -18,7 +18,8 @@ from urllib.parse import urlencode
 
 from ._codec import ALL, checked_flags, checked_int, checked_nanoseconds, checked_text, checked_time
 from ._errors import Error, InvalidRequest
-from ._records import Account, BalanceAt, Created, Events, Transfer
+from ._names import checked_account_name, is_in_ledger
+from ._records import Account, BalanceAt, Created, Declaration, Events, Transfer
 from ._refused import Refused
 from ._schema import AT_LIMIT, Status
 
@@ -92,6 +93,8 @@ class Call(Generic[T]):
     is_urgent = False
     #: Whether the call sends a group of linked steps.
     is_group = False
+    #: Whether the call opens a named account, whose id only the response has.
+    is_opening = False
 
     #: The kind is `None` if the call is never batched.
     batch_kind: BatchKind | None = None
@@ -116,7 +119,7 @@ class Call(Generic[T]):
 
     @property
     def is_write(self) -> bool:
-        return bool(self.ids) or self.is_step or self.is_group
+        return bool(self.ids) or self.is_step or self.is_group or self.is_opening
 
     @property
     def call_class(self) -> CallClass:
@@ -170,10 +173,7 @@ def create(name: str, record: Account | Transfer) -> Call[Created]:
     """Returns the call that creates one record. `name` is `accounts` or `transfers`."""
 
     def parse(body: Body) -> Created:
-        created = Created.from_json(_with_id(body, record.id))
-        if not created.succeeded:
-            raise ValueError(f"{created}")
-        return created
+        return _succeeded(_with_id(body, record.id))
 
     def share(results: list[Created]) -> Created | Error:
         result = results[0]
@@ -291,6 +291,14 @@ def _results(body: Body, ids: Sequence[int]) -> list[Created]:
     return results
 
 
+def _succeeded(body: Body) -> Created:
+    """Returns the result in a successful response to the creation of one record. Raises if it is a refusal."""
+    created = Created.from_json(body)
+    if not created.succeeded:
+        raise ValueError(f"{created}")
+    return created
+
+
 def _with_id(record: Body, id: int) -> Body:
     """Returns a record of a response. Raises unless it has the id that the request named."""
     if int(record["id"]) != id:
@@ -341,6 +349,30 @@ def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
         call.events = [str(id)]
         call.share = lambda found: found[0] if found else None
     return call
+
+
+def ledgers(read: str) -> Call[list[Declaration]]:
+    return Call("GET", f"/v1/ledgers?read={read}", lambda body: list(map(Declaration.from_json, body["ledgers"])))
+
+
+def named_account(ledger: int | str, name: str, read: str) -> Call[Account]:
+    def parse(body: Body) -> Account:
+        account = body["account"]
+        if not is_in_ledger(account, ledger) or account.get("name") != name:
+            raise ValueError("the response is for a different account")
+        return Account.from_json(account)
+
+    return Call("GET", f"{_named_account_path(ledger, name)}?read={read}", parse)
+
+
+def open_account(ledger: int | str, name: str) -> Call[Created]:
+    call = Call("PUT", _named_account_path(ledger, name), _succeeded)
+    call.is_opening = True
+    return call
+
+
+def _named_account_path(ledger: int | str, name: str) -> str:
+    return f"/v1/ledgers/{ledger}/accounts/{checked_account_name('name', name)}"
 
 
 def lookup(name: str, record: type[R], ids: Iterable[int], read: str) -> Call[list[R]]:

@@ -11,7 +11,8 @@ from typing import Any, TypeVar
 from . import _calls, _steps
 from ._base import BaseClient
 from ._calls import Call, Filter
-from ._records import Account, BalanceAt, Created, Events, StepResult, Transfer
+from ._ledger import Ledger
+from ._records import Account, BalanceAt, Created, Declaration, Events, StepResult, Transfer
 from ._request import Ticket
 from ._steps import Step
 from ._transactions import Transactions
@@ -35,6 +36,14 @@ class Client(BaseClient):
         other calls, including later ones, raise `Unavailable`.
         """
         self._dispatcher().close()
+
+    def ledger(self, ledger: int | str) -> Ledger:
+        """Returns a handle for the transactions and the named accounts in a ledger, given its name or number."""
+        return Ledger(ledger, self._read, self._call)
+
+    def ledgers(self) -> list[Declaration]:
+        """Returns the declarations of the ledgers that the client was granted, in the order of their numbers."""
+        return self._call(_calls.ledgers(self._read))
 
     def transactions(self, ledger: int) -> Transactions:
         """Returns a handle for paying, holding, capturing, voiding, refunding and reading transactions in a ledger."""

@@ -10,6 +10,7 @@ from typing import Any
 
 from ._codec import checked_int
 from ._errors import InvalidRequest
+from ._names import checked_account
 from ._records import Account
 
 _BALANCES = ("debits_pending", "debits_posted", "credits_pending", "credits_posted")
@@ -23,7 +24,8 @@ class Condition:
     smallest unit, and are checked after the step's last leg.
     """
 
-    account_id: int
+    #: The account's id or name.
+    account_id: int | str
     #: The minimum of the posted credits minus the posted and pending debits. It may be negative.
     min_balance: int | None
     #: The maximum of the posted and pending credits minus the posted debits. It may be negative.
@@ -36,7 +38,7 @@ class Condition:
 
     def __init__(
         self,
-        account_id: int,
+        account_id: int | str,
         *,
         min_balance: int | None = None,
         max_balance: int | None = None,
@@ -63,7 +65,7 @@ class Condition:
         return condition
 
     def _to_json(self, path: str) -> dict[str, Any]:
-        body: dict[str, Any] = {"account_id": str(checked_int(f"{path}.account_id", self.account_id))}
+        body: dict[str, Any] = {"account_id": checked_account(f"{path}.account_id", self.account_id)}
         if self.min_balance is not None:
             body["min_balance"] = _signed_decimal(f"{path}.min_balance", self.min_balance)
         if self.max_balance is not None:

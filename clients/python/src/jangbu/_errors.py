@@ -69,7 +69,7 @@ class Unavailable(Error):
 class OutcomeUnknown(Error):
     """The request may or may not have taken effect. Retry with the same `ids`: this resolves the outcome, and never
     moves money twice. Retrying with a new id can move money twice. For a transaction step, `transaction_id` is set
-    instead of `ids`. For a group of linked steps, neither is set.
+    instead of `ids`. For a group of linked steps, or the opening of a named account, neither is set.
     """
 
     def __init__(self, ids: Sequence[int], message: str, transaction_id: str | None = None):

@@ -13,6 +13,7 @@ from typing import Any
 from ._codec import ALL, checked_int, checked_text
 from ._conditions import Condition
 from ._errors import InvalidRequest
+from ._names import checked_account, checked_kind
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{0,63}")
 
@@ -21,14 +22,15 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{0,63}")
 class Source:
     """An account that pays for an item. It pays whatever the preceding sources didn't cover, up to its limits."""
 
-    account_id: int
+    #: The account's id or name.
+    account_id: int | str
     #: The most that the account gives.
     max: int | None = None
     #: Whether the account gives at most its available balance, and leaves the rest to the next source.
     up_to_balance: bool = False
 
     def _to_json(self, path: str) -> dict[str, Any]:
-        body: dict[str, Any] = {"account_id": _decimal(f"{path}.account_id", self.account_id)}
+        body: dict[str, Any] = {"account_id": checked_account(f"{path}.account_id", self.account_id)}
         if self.max is not None:
             body["max"] = _decimal(f"{path}.max", self.max)
         if checked_bool(f"{path}.up_to_balance", self.up_to_balance):
@@ -40,21 +42,25 @@ class Source:
 class Split:
     """An account that receives part of an item. Set exactly one of `amount`, `share` and `rest`."""
 
-    account_id: int
+    #: The account's id or name.
+    account_id: int | str
     #: The code of the split's leg.
-    code: int
+    code: int | None = None
     amount: int | None = None
     #: A fraction of the item's amount, such as `"19/119"`. The ledger rounds the product down, so pass an
     #: invoice's tax as `amount`.
     share: str | None = None
     #: Whether the account gets what the other splits leave. Only the last split may take the rest.
     rest: bool = False
+    #: A kind of transfer, instead of `code`. For a named account, the default is the same as in `Item.kind`.
+    kind: str | None = None
 
     def _to_json(self, path: str) -> dict[str, Any]:
-        body: dict[str, Any] = {
-            "account_id": _decimal(f"{path}.account_id", self.account_id),
-            "code": checked_int(f"{path}.code", self.code, 16),
-        }
+        body: dict[str, Any] = {"account_id": checked_account(f"{path}.account_id", self.account_id)}
+        if self.code is not None:
+            body["code"] = checked_int(f"{path}.code", self.code, 16)
+        if self.kind is not None:
+            body["kind"] = checked_kind(f"{path}.kind", self.kind)
         if self.amount is not None:
             body["amount"] = _decimal(f"{path}.amount", self.amount)
         if self.share is not None:
@@ -78,12 +84,16 @@ class Item:
     amount: int | None = None
     #: The code of the legs from the sources.
     code: int | None = None
-    #: The accounts that pay, in order. In the capture of a held item, they pay only what exceeds the hold.
-    sources: Sequence[Source] = ()
-    #: The account that the sources pay.
-    to: int | None = None
+    #: The accounts that pay, in order. In the capture of a held item, they pay only what exceeds the hold. An
+    #: account's name is short for `Source(name)`.
+    sources: Sequence[Source | str] = ()
+    #: The id or name of the account that the sources pay.
+    to: int | str | None = None
     #: The accounts that `to` pays. A hold has none.
     splits: Sequence[Split] = ()
+    #: A kind of transfer, instead of `code`. If `to` is a name, the default is the item's name up to its first colon,
+    #: or `payment` if the item has no name.
+    kind: str | None = None
 
     def _to_json(self, path: str) -> dict[str, Any]:
         body: dict[str, Any] = {}
@@ -93,10 +103,12 @@ class Item:
         body["amount"] = "all" if self.amount == ALL else amount
         if self.code is not None:
             body["code"] = checked_int(f"{path}.code", self.code, 16)
+        if self.kind is not None:
+            body["kind"] = checked_kind(f"{path}.kind", self.kind)
         if sources := list_to_json(f"{path}.sources", self.sources, Source):
             body["sources"] = sources
         if self.to is not None:
-            body["to"] = _decimal(f"{path}.to", self.to)
+            body["to"] = checked_account(f"{path}.to", self.to)
         if splits := list_to_json(f"{path}.splits", self.splits, Split):
             body["splits"] = splits
         return body
@@ -105,12 +117,17 @@ class Item:
 def list_to_json(path: str, elements: object, kind: type[Item | Source | Split | Condition]) -> list[dict[str, Any]]:
     """Returns a list as JSON. An error names the field as a node does, such as `items[1].splits[0].code`."""
     # `list` and `tuple` come first, because the check for an abstract class is slow.
-    if not isinstance(elements, (list, tuple, Sequence)):
+    # A `str` is a sequence too, whose letters would become the names of sources.
+    if not isinstance(elements, (list, tuple, Sequence)) or isinstance(elements, str):
         raise _not_a_list(path, kind)
-    for element in elements:
+    bodies = []
+    for index, element in enumerate(elements):
+        if kind is Source and isinstance(element, str):
+            element = Source(element)
         if not isinstance(element, kind):
             raise _not_a_list(path, kind)
-    return [element._to_json(f"{path}[{index}]") for index, element in enumerate(elements)]
+        bodies.append(element._to_json(f"{path}[{index}]"))
+    return bodies
 
 
 def _not_a_list(path: str, kind: type) -> InvalidRequest:

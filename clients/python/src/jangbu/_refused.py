@@ -45,6 +45,8 @@ class StepRefused(Refused):
         self.item = stored.item if stored else None
         #: The id of the account, if the cause lies in one account.
         self.account_id = stored.account_id if stored else None
+        #: The name of that account, if it has one.
+        self.account_name = stored.account_name if stored else None
         #: The time of the refusal, in nanoseconds since 1970.
         self.timestamp = stored.timestamp if stored else None
         #: The lowest or highest value that was allowed, if a bound, the account's own limit or a lack of funds caused

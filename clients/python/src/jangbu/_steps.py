@@ -21,14 +21,15 @@ from ._codec import ALL, checked_int, checked_text, checked_time
 from ._conditions import Condition
 from ._errors import Error, InvalidRequest, NotAllowed
 from ._items import Item, checked_bool, checked_name, list_to_json
+from ._names import is_in_ledger
 from ._records import BookedStep, StepRefusal, StepResult, Transaction
 from ._refused import AlreadyBooked, HoldEnded, StepRefused
 from ._schema import AT_LIMIT, Status
 
 #: The most steps that a node takes in one request.
 _STEPS_MAX = 127
-#: These fields identify a step, in a batch and in a result.
-_KEY_FIELDS = ("ledger", "transaction_id", "step", "refund_id")
+#: These fields identify a step within its ledger, in a batch and in a result.
+_KEY_FIELDS = ("transaction_id", "step", "refund_id")
 #: In these states, a hold reserves nothing any more. Each has the status that a capture would get.
 _ENDED = {"voided": Status.TRANSACTION_VOIDED, "expired": Status.TRANSACTION_EXPIRED}
 #: The state in which each kind of step leaves its transaction.
@@ -54,29 +55,31 @@ class Step:
             raise InvalidRequest("conditions", "is not an option of a void")
 
 
-def pay(ledger: int, transaction_id: str, items: Sequence[Item], details: Body) -> Step:
+def pay(ledger: int | str, transaction_id: str, items: Sequence[Item], details: Body) -> Step:
     key = _key(ledger, transaction_id, "pay")
     body = {"items": list_to_json("items", items, Item), **_checked_details(details)}
     return Step(key, "", body)
 
 
-def hold(ledger: int, transaction_id: str, items: Sequence[Item], timeout: int, details: Body) -> Step:
+def hold(ledger: int | str, transaction_id: str, items: Sequence[Item], timeout: int, details: Body) -> Step:
     seconds = checked_int("timeout", timeout, 32)
     expiry = {"timeout": seconds} if seconds else {}
     body = {"hold": expiry, "items": list_to_json("items", items, Item), **_checked_details(details)}
     return Step(_key(ledger, transaction_id, "hold"), "", body)
 
 
-def capture(ledger: int, transaction_id: str, items: Sequence[Item] | int, details: Body) -> Step:
+def capture(ledger: int | str, transaction_id: str, items: Sequence[Item] | int, details: Body) -> Step:
     body = {**_selection(items), **_checked_details(details)}
     return Step(_key(ledger, transaction_id, "capture"), "/capture", body)
 
 
-def void(ledger: int, transaction_id: str, details: Body) -> Step:
+def void(ledger: int | str, transaction_id: str, details: Body) -> Step:
     return Step(_key(ledger, transaction_id, "void"), "/void", _checked_details(details))
 
 
-def refund(ledger: int, transaction_id: str, refund_id: str, items: Mapping[str, int] | int, details: Body) -> Step:
+def refund(
+    ledger: int | str, transaction_id: str, refund_id: str, items: Mapping[str, int] | int, details: Body
+) -> Step:
     refund_id = checked_name("refund_id", refund_id)
     key = {**_key(ledger, transaction_id, "refund"), "refund_id": refund_id}
     if isinstance(items, Mapping):
@@ -98,7 +101,7 @@ def alone(step: Step) -> Call[StepResult]:
     def parse(body: Body) -> StepResult | Error:
         return _step_outcome(_results([body], events))
 
-    path = _path(key["ledger"], key["transaction_id"]) + step._route
+    path = _path(_ledger_of(key), key["transaction_id"]) + step._route
     call: Call[StepResult] = Call("PUT", path, parse, step._body)
     call.transaction_id = key["transaction_id"]
     call.is_urgent = _is_urgent(step)
@@ -133,7 +136,7 @@ def together(steps: Sequence[Step], attempt: int | None, include_legs: bool) -> 
     return call
 
 
-def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
+def get(ledger: int | str, transaction_id: str, read: str) -> Call[Any]:
     """Returns the call for the first page of a transaction.
 
     The result of a page is the call for the next page. That of the last page is the whole transaction, with the last
@@ -145,7 +148,7 @@ def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
     def page(url: str, earlier_steps: Sequence[BookedStep]) -> Call[Any]:
         def parse(body: Body) -> Transaction | Call[Any]:
             found = Transaction.from_json(body)
-            if (found.ledger, found.transaction_id) != (ledger, transaction_id):
+            if not is_in_ledger(body, ledger) or found.transaction_id != transaction_id:
                 raise ValueError("the page belongs to a different transaction")
             steps = (*earlier_steps, *found.steps)
             next_url = body.get("next")
@@ -163,7 +166,7 @@ def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
     return page(f"{path}?read={read}", ())
 
 
-def get_refusal(ledger: int, transaction_id: str, read: str) -> Call[StepRefusal | None]:
+def get_refusal(ledger: int | str, transaction_id: str, read: str) -> Call[StepRefusal | None]:
     """Returns the call for a transaction's stored refusal, which a node reports only if the transaction is absent."""
     call = get(ledger, transaction_id, read)
     parse_page = call.parse
@@ -231,6 +234,8 @@ def _results(results: Sequence[Body], steps: Sequence[Body]) -> list[StepResult]
     if len(results) != len(steps):
         raise ValueError("the results belong to a different request")
     for result, step in zip(results, steps):
+        if not is_in_ledger(result, _ledger_of(step)):
+            raise ValueError("the result belongs to a different ledger")
         for field in _KEY_FIELDS:
             if result.get(field) != step.get(field):
                 raise ValueError("the result belongs to a different step")
@@ -301,11 +306,18 @@ def _index_at_fault(results: Sequence[StepResult]) -> int | None:
     return refusal.step_index if refusal else None
 
 
-def _key(ledger: int, transaction_id: str, step: str) -> Body:
-    return {"ledger": ledger, "transaction_id": checked_name("transaction_id", transaction_id), "step": step}
+def _key(ledger: int | str, transaction_id: str, step: str) -> Body:
+    ledger_field = "ledger_name" if isinstance(ledger, str) else "ledger"
+    return {ledger_field: ledger, "transaction_id": checked_name("transaction_id", transaction_id), "step": step}
 
 
-def _path(ledger: int, transaction_id: str) -> str:
+def _ledger_of(step: Body) -> int | str:
+    """Returns the name or the number by which a step, or its key, refers to its ledger."""
+    ledger: int | str = step.get("ledger_name") or step["ledger"]
+    return ledger
+
+
+def _path(ledger: int | str, transaction_id: str) -> str:
     return f"/v1/ledgers/{ledger}/transactions/{transaction_id}"
 
 

@@ -7,9 +7,9 @@ from typing import Any, Protocol, TypeVar
 
 from . import _steps
 from ._calls import Body, Call
-from ._codec import checked_int
 from ._errors import InvalidRequest
 from ._items import Item
+from ._names import checked_ledger
 from ._records import StepRefusal, StepResult, Transaction
 from ._steps import Step
 
@@ -40,8 +40,8 @@ class Transactions:
         with a time zone, or as nanoseconds since 1970.
     """
 
-    def __init__(self, ledger: int, read: str, submit: _Submit):
-        self.ledger = checked_int("ledger", ledger, 32)
+    def __init__(self, ledger: int | str, read: str, submit: _Submit):
+        self.ledger = checked_ledger(ledger)
         self._read = read
         self._submit = submit
 
@@ -95,8 +95,8 @@ class Transactions:
 class AsyncTransactions:
     """The asyncio version of `Transactions`, with the same methods. See `Transactions` for their documentation."""
 
-    def __init__(self, ledger: int, read: str, submit: _AsyncSubmit):
-        self.ledger = checked_int("ledger", ledger, 32)
+    def __init__(self, ledger: int | str, read: str, submit: _AsyncSubmit):
+        self.ledger = checked_ledger(ledger)
         self._read = read
         self._submit = submit
 
@@ -128,14 +128,14 @@ class AsyncTransactions:
 
 
 class Steps:
-    """Builds steps in one ledger for `Client.together`, without sending them.
+    """Builds steps in one ledger, given by its name or number, for `Client.together`. It doesn't send them.
 
     The arguments are the same as for `Transactions`, except `attempt` and `include_legs`, which apply to the whole
     group.
     """
 
-    def __init__(self, ledger: int):
-        self.ledger = checked_int("ledger", ledger, 32)
+    def __init__(self, ledger: int | str):
+        self.ledger = checked_ledger(ledger)
 
     def pay(self, transaction_id: str, items: Sequence[Item], **details: Any) -> Step:
         return _steps.pay(self.ledger, transaction_id, items, _member_details(details))
