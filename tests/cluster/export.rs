@@ -10,9 +10,12 @@ use jangbu_ledger::{
     TransferFlags, TransferId,
 };
 use jangbu_tests::{Cluster, Consistency, NodeClient, Settings, Signal, Workload, damage, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::command::{CONFLICT, SUCCESS, UNAVAILABLE, exits, exits_standalone, json_output, json_standalone};
+use crate::{
+    command::{CONFLICT, SUCCESS, UNAVAILABLE, exits, exits_standalone, json_output, json_standalone},
+    import::declare,
+};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: true };
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -111,6 +114,33 @@ async fn text_limits_freezes_and_refunds_are_exported_exactly() {
     assert_exported(&directory, &records.0);
     let author = Author::new("wallet-100").expect("it is valid");
     assert_exported(&directory, &rows_by(&author, records.1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_of_a_cluster_or_a_backup_has_the_names_and_the_declarations() {
+    let bank = Cluster::start_with(ONE).await;
+    let kinds = "[accounts]\nbank = { type = 'asset' }\nwallet = { type = 'liability', key = 'text' }";
+    declare(&bank, &format!("name = 'eur'\nnumber = 978\ncurrency = 'EUR'\ndecimals = 2\n{kinds}"));
+    let pay = "transaction pay top-up-1 --ledger eur --from bank --to wallet:alice --amount 50.00";
+    exits(SUCCESS, &bank, &Vec::from_iter(pay.split(' ')));
+    let path = |name: &str| bank.node(1).data.with_file_name(name).display().to_string();
+    let location = path("backups");
+    exits(SUCCESS, &bank, &["backup", "run", &location]);
+
+    let of_cluster = export(&bank, &["export", &path("of-cluster")]);
+    let of_backup = json_standalone(&["export", &path("of-backup"), "--from", &location]);
+    for (name, manifest) in [("of-cluster", of_cluster), ("of-backup", of_backup)] {
+        let declared = json!([{"ledger": 978, "name": "eur", "currency": "EUR", "decimals": 2, "time_zone": ""}]);
+        assert_eq!(manifest["declarations"], declared, "{name}");
+        for (table, row_end) in [
+            ("accounts", ",eur,wallet,wallet:alice\n"),
+            ("transfers", ",eur,payment,bank,wallet:alice\n"),
+            ("postings", ",eur,payment,wallet:alice,bank\n"),
+        ] {
+            let file = fs::read_to_string(format!("{}/{table}.csv", path(name))).expect("it was written");
+            assert!(file.contains(row_end), "{name}: {file}");
+        }
+    }
 }
 
 /// Creates accounts and transfers with ids from `base` on, all with text that contains `HUSH`. The first account ends

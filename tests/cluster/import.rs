@@ -240,6 +240,44 @@ async fn a_row_with_the_derived_id_of_an_earlier_file_shows_in_the_end_balance()
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn each_row_gets_the_decimals_and_the_time_zone_of_its_declared_ledger() {
+    let cluster = one_node().await;
+    let accounts = "id,ledger,code\n1,410,1\n2,410,1\n3,978,1\n4,978,1\n";
+    let rows = format!("{HEADER},timestamp\n1,1,2,5000,410,1,2020-01-02\n2,3,4,12.50,978,1,2020-01-02\n");
+    let assert_refused = |options: &str, reason: &str| {
+        let refused = run(USAGE, &cluster, &format!("{} {options}", command(&cluster, accounts, &rows)));
+        assert!(String::from_utf8_lossy(&refused.stderr).contains(reason), "{refused:?}");
+    };
+    assert_refused("--scale 2", "several undeclared ledgers: 410, 978");
+    declare(&cluster, "name = 'eur'\nnumber = 978\ncurrency = 'EUR'\ndecimals = 2\ntime_zone = 'Europe/Berlin'");
+    assert_refused("--in-currency", "aren't declared: 410");
+    declare(&cluster, "name = 'krw'\nnumber = 410\ncurrency = 'KRW'\ndecimals = 0\ntime_zone = 'Asia/Seoul'");
+    assert_refused("--scale 2", "ledger 410 is declared with 0 decimals");
+    assert_eq!(read(&cluster, "account list"), json!([]));
+
+    import(SUCCESS, &cluster, accounts, &rows, "--in-currency");
+    for (id, amount, midnight) in [(1, "5000", "1577890800000000000"), (2, "1250", "1577919600000000000")] {
+        let transfer = &read(&cluster, &format!("transfer show {id}"))[0];
+        assert_eq!([&transfer["amount"], &transfer["timestamp"]], [amount, midnight]);
+    }
+
+    // By default, amounts are minor units. A ledger's name derives the same ids as its number.
+    let statement = "debit_account_id,credit_account_id,amount,code,day\n3,4,50,1,2020-02-01\n";
+    for (ledger, expected) in [("978", (1, 0)), ("eur", (0, 1))] {
+        let options = format!("--set ledger={ledger} --map timestamp=day --id-from ledger --id-from day");
+        assert_eq!(loaded(&import(SUCCESS, &cluster, accounts, statement, &options)), expected);
+    }
+    assert_eq!(read(&cluster, "account show 4")[0]["balance"], "1300");
+}
+
+/// Applies a declaration that is given as TOML.
+pub(crate) fn declare(cluster: &Cluster, declaration: &str) {
+    let path = cluster.node(1).data.with_file_name("ledger.toml");
+    fs::write(&path, declaration).expect("it is written");
+    run(SUCCESS, cluster, &format!("ledger apply {}", path.display()));
+}
+
 async fn one_node() -> Cluster {
     Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await
 }

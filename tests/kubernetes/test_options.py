@@ -14,7 +14,7 @@ from kube import Release, metrics, wait_for
 PUBLISH_TO_FILE = ["exec", "--cursor-file", "cursor", "--from", "start", "--", "sh", "-c", "cat >>events"]
 VALUES = {
     "backup": {"enabled": True, "existingClaim": "backup", "keySecret": "backup-key"},
-    "console": {"enabled": True, "names": '[accounts]\n1 = "Cash in trust"'},
+    "console": {"enabled": True},
     "publisher": {"enabled": True, "args": PUBLISH_TO_FILE},
     "monitoring": {"dashboards": True},
     "networkPolicy": {"enabled": True},
@@ -85,7 +85,10 @@ class Options(unittest.TestCase):
             with urllib.request.urlopen(request, timeout=30) as response:
                 return response.read().decode()
 
-        self.assertIn("Cash in trust", get("session", authorization=f"Bearer {token}"))
+        declaration = 'name = "shop"\nnumber = 700\ncurrency = "KRW"\ndecimals = 0\n'
+        (self.release.directory / "shop.toml").write_text(declaration)
+        self.release.jangbu("ledger", "apply", "shop.toml")
+        self.assertIn('"currency":"KRW"', get("session", authorization=f"Bearer {token}"))
         self.assertIn('"ledger":700', get("accounts?ledger=700", authorization=f"Bearer {token}"))
         with self.assertRaisesRegex(urllib.error.HTTPError, "401"):
             get("accounts?ledger=700")

@@ -5,8 +5,8 @@
 //!   between could show in a part of it.
 //! * The list of open holds is one page, and says so if there may be older holds.
 //!
-//! Not here: which node is asked (`viewers.rs`), names and currencies (`names.rs`), lists and the trial balance
-//! (`lists.rs`).
+//! Not here: which node is asked (`viewers.rs`), currencies and kinds (`declarations.rs`), lists and the trial
+//! balance (`lists.rs`).
 
 use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
 use jangbu_ledger::{

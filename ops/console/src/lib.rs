@@ -9,8 +9,8 @@
 //!     ledger        accounts, statements, transfers, change events
 //!     transaction   a transaction with its steps
 //!     lists         the search, the list of accounts, the trial balance
-//!     parties       the references of the accounts that a response names
-//!     names         currencies and names, from a file
+//!     parties       the names and references of the accounts in a response
+//!     declarations  the currencies, time zones and kinds of the viewer's ledgers
 //!     assets        the pages themselves (web/), compressed
 //! ```
 //!
@@ -22,9 +22,9 @@
 
 pub mod assets;
 pub mod cluster;
+mod declarations;
 pub mod ledger;
 pub mod lists;
-pub mod names;
 mod parties;
 mod problem;
 pub mod routes;
@@ -42,6 +42,7 @@ use std::{
 use clap::Args;
 use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
+    charts::NAMES_FILE_REMOVED,
     clock,
     credentials::{self, SharedTransport},
     failure::{Failure, IoContext as _, Kind},
@@ -53,7 +54,6 @@ use jangbu_transport::{
 use serde::Serialize;
 
 use self::{
-    names::Names,
     routes::Console,
     sign_in::{SignIn, SignInArgs},
     viewers::Viewers,
@@ -70,8 +70,6 @@ const CONNECTIONS_MAX: usize = 200;
 #[command(after_help = "Examples:
   # for local use, at http://127.0.0.1:7480
   jangbu console
-  # with currencies, and names instead of numbers
-  jangbu console --names names.toml
   # for a team: each user signs in with a token, which determines what they can see
   jangbu console --listen 10.0.0.9:443 --listen-cert console.crt --listen-key console.key
   # for a team that signs in through an identity provider, behind a TLS proxy
@@ -97,8 +95,8 @@ pub struct Arguments {
     /// The private key for --listen-cert (PEM).
     #[arg(long, value_name = "FILE", requires = "listen_cert")]
     pub listen_key: Option<PathBuf>,
-    /// A file that defines ledger currencies and names for codes and accounts (TOML; see docs/operating/console.md).
-    #[arg(long, value_name = "FILE", env = "JANGBU_NAMES")]
+    /// This option was removed. It is parsed only to explain what replaces it.
+    #[arg(long, value_name = "FILE", env = "JANGBU_NAMES", hide = true)]
     pub names: Option<PathBuf>,
     #[command(flatten)]
     pub sign_in: SignInArgs,
@@ -111,7 +109,9 @@ struct Serving {
 
 impl Arguments {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let names = self.names.as_deref().map(Names::read).transpose()?.unwrap_or_default();
+        if self.names.is_some() {
+            return Err(Failure::usage(NAMES_FILE_REMOVED));
+        }
         let (address, viewers) = match &self.listen {
             None => (self.own_address(global)?.to_string(), Viewers::with_own_credentials(global)?),
             Some(address) => (address.clone(), Viewers::with_tokens(global)?),
@@ -123,7 +123,7 @@ impl Arguments {
         let serving = Serving { url: format!("{scheme}://{}/", listener.address) };
         output::show(global.output, &serving, |serving| format!("{}\npress Ctrl-C to stop", serving.url))?;
         let mut shutdown = interruption::graceful_shutdown("");
-        let console = Arc::new(Console::new(viewers, sign_in, names));
+        let console = Arc::new(Console::new(viewers, sign_in));
         let settings = Http2Settings {
             anonymous_connections_max: Some(CONNECTIONS_MAX),
             // With room for those that are being closed.

@@ -1,4 +1,4 @@
-//! Queries of the console over many records: the search by reference, the list of accounts, and the trial balance.
+//! Queries of the console over many records: the search, the list of accounts, and the trial balance.
 //!
 //! Invariants
 //! * Every read is made with the viewer's own client, so the nodes decide which ledgers it sees.
@@ -14,9 +14,12 @@ use jangbu_cluster::{
     connection::is_denial,
     trial_balance::{Totals, TrialBalance},
 };
-use jangbu_ledger::{Name, QueryFilter, QueryFilterFlags, TransferId};
-use jangbu_program::failure::Failure;
-use jangbu_proto::json::{AccountView, TransferView};
+use jangbu_ledger::{Account, AccountId, EVENTS_MAX, Name, QueryFilter, QueryFilterFlags, TransferId};
+use jangbu_program::{charts, failure::Failure, text};
+use jangbu_proto::{
+    chart::{self, Charts},
+    json::{AccountView, TransferView},
+};
 use serde::Serialize;
 
 use crate::{
@@ -37,6 +40,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default, Serialize)]
 pub struct Referenced {
     accounts: Vec<AccountView>,
+    /// The accounts that were found by their name or label. They may also be in `accounts`.
+    named: Vec<AccountView>,
     /// The transfers that are not legs, with their posts, voids and refunds. A leg is represented by its transaction.
     transfers: Vec<TransferView>,
     transactions: Vec<TransactionDetails>,
@@ -45,16 +50,20 @@ pub struct Referenced {
     candidates: BTreeSet<(u32, Name)>,
     /// Whether older matches may have been left out.
     is_cut: bool,
-    /// Whether only the ledgers of the names file were searched.
+    /// Whether only the declared ledgers and the chosen one were searched.
     is_named_only: bool,
 }
 
-/// Finds the records that have `text` as their reference, and the transactions that have it as their id.
+/// Finds the accounts that are named `text`, the records that have it as their reference, and the transactions that
+/// have it as their id.
 ///
-/// No call lists the ledgers, so what needs a ledger is searched in `known_ledgers`, as far as the viewer may read
-/// them. That is a tenant's search by reference, and every search for a transaction's id.
-pub async fn search(client: &Client, text: String, known_ledgers: BTreeSet<u32>) -> Result<Referenced, ClientError> {
+/// No call lists undeclared ledgers, so what needs a ledger is searched in the declared ledgers and in `other_ledger`.
+/// That is a tenant's search by reference, and every search for a transaction's id.
+pub async fn search(client: &Client, text: String, other_ledger: Option<u32>) -> Result<Referenced, ClientError> {
+    let charts = charts::read(client).await?;
+    let known_ledgers: BTreeSet<u32> = charts.iter().map(|ledger| ledger.number).chain(other_ledger).collect();
     let mut found = by_reference(client, text.clone(), &known_ledgers).await?;
+    found.named = named_accounts(client, &charts, &text).await?.iter().map(AccountView::from).collect();
     if let Ok(id) = Name::new(&text)
         && !id.is_empty()
     {
@@ -67,7 +76,34 @@ pub async fn search(client: &Client, text: String, known_ledgers: BTreeSet<u32>)
     Ok(found)
 }
 
-/// Returns the ledgers of the latest transfers, so that a search needs no names file. A tenant gets none.
+/// Returns the accounts whose name is `text`, and then those whose label contains it, ignoring case.
+pub async fn named_accounts(client: &Client, charts: &Charts, text: &str) -> Result<Vec<Account>, ClientError> {
+    let mut candidates: Vec<(u32, AccountId)> = Vec::new();
+    if chart::is_account_name(text) {
+        candidates.extend(charts.iter().map(|ledger| (ledger.number, AccountId::named(ledger.number, text))));
+    }
+    // An id or an order number would match every label that has these digits.
+    if !text.is_empty() && text::id(text).is_err() {
+        let part = text.to_lowercase();
+        for ledger in charts.iter() {
+            let labels = ledger.labels.iter().filter(|label| label.text.to_lowercase().contains(&part));
+            let ids = labels.filter_map(|label| label.account_id).map(|id| AccountId(id.into()));
+            let ids = ids.filter(|id| ![AccountId::ZERO, AccountId::MAX].contains(id));
+            candidates.extend(ids.take(LISTED_MAX as usize).map(|id| (ledger.number, id)));
+        }
+    }
+
+    let mut found = Vec::new();
+    for candidates in candidates.chunks(EVENTS_MAX) {
+        let ids = Vec::from_iter(candidates.iter().map(|(_, id)| *id));
+        let accounts = client.lookup_accounts(&ids).await?.value;
+        // A declaration can't label the account of another ledger.
+        found.extend(accounts.into_iter().filter(|account| candidates.contains(&(account.ledger, account.id))));
+    }
+    Ok(found)
+}
+
+/// Returns the ledgers of the latest transfers, so that a search needs no declarations. A tenant gets none.
 async fn active_ledgers(client: &Client) -> Result<BTreeSet<u32>, ClientError> {
     let filter = QueryFilter { limit: LISTED_MAX, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
     match client.query_transfers(&filter).await {

@@ -13,7 +13,7 @@
 //! * No request waits here for one of another ledger.
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     num::NonZeroU32,
     str::FromStr,
     sync::{Arc, Mutex},
@@ -29,22 +29,23 @@ use http::{
         REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
     },
 };
-use jangbu_client::{Client, ClientError, reason};
-use jangbu_cluster::{connection::GlobalOptions, nodes, replicas};
+use jangbu_client::{Client, ClientError, Consistency, reason};
+use jangbu_cluster::{connection::GlobalOptions, replicas};
 use jangbu_ledger::{AccountId, Name, TIMESTAMP_MAX, TransferId};
+use jangbu_program::charts;
+use jangbu_proto::json::AccountView;
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
 
 use crate::{
     assets,
+    declarations::{self, LedgerView},
     ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
-    lists,
-    names::{Names, may_read, readable_names},
-    parties,
+    lists, parties,
     problem::{Problem, is_suspended},
     sign_in::SignIn,
     transaction::{self, Extent},
-    viewers::{Viewer, Viewers, lock, may_see_cluster},
+    viewers::{Viewer, Viewers, lock, may_read, may_see_cluster},
 };
 
 const OWN_ONLY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -63,7 +64,6 @@ const CALLBACK_BYTES_MAX: usize = 16 << 10;
 pub struct Console {
     viewers: Viewers,
     sign_in: Option<SignIn>,
-    names: Names,
     /// The ledgers whose trial balance is being computed, where 0 means all ledgers. Each computation holds its
     /// accounts in memory.
     summing: Mutex<HashSet<u32>>,
@@ -138,11 +138,11 @@ struct SignInOptions<'a> {
     redirect_url: Option<&'a str>,
 }
 
-/// What this browser may see, and the names of things.
+/// What this browser may see, and the declarations of its ledgers.
 #[derive(Serialize)]
 struct Session {
     version: &'static str,
-    names: Names,
+    ledgers: BTreeMap<u32, LedgerView>,
     may: Permissions,
 }
 
@@ -155,8 +155,8 @@ struct Permissions {
 }
 
 impl Console {
-    pub fn new(viewers: Viewers, sign_in: Option<SignIn>, names: Names) -> Console {
-        Console { viewers, sign_in, names, summing: Mutex::default() }
+    pub fn new(viewers: Viewers, sign_in: Option<SignIn>) -> Console {
+        Console { viewers, sign_in, summing: Mutex::default() }
     }
 
     /// Refuses a request that a page of another site has sent, judging by the headers that browsers add.
@@ -216,6 +216,7 @@ impl Console {
         let parts: Vec<&str> = call.split('/').collect();
         match (head.method.as_str(), &parts[..]) {
             ("GET", ["session"]) => ok(&self.session(&viewer).await?),
+            ("GET", ["ledgers"]) => ok(&declared_ledgers(&viewer, viewer.reader().await).await?),
             ("GET", ["status"]) => {
                 let mut watch = viewer.watch.lock().await;
                 ok(&watch.look(&viewer.global).await?)
@@ -225,10 +226,15 @@ impl Console {
                 with_parties(&client, ledger::find(&client, parse(id)?).await?).await
             }
             ("GET", ["references"]) => {
-                let mut ledgers: BTreeSet<u32> = self.names.ledgers.keys().copied().collect();
-                ledgers.extend(query.number("ledger")?.map(NonZeroU32::get));
+                let ledger = query.number("ledger")?.map(NonZeroU32::get);
                 let client = viewer.reader().await?;
-                with_parties(&client, lists::search(&client, query.text("reference")?, ledgers).await?).await
+                with_parties(&client, lists::search(&client, query.text("reference")?, ledger).await?).await
+            }
+            ("GET", ["named"]) => {
+                let client = viewer.reader().await?;
+                let charts = charts::read(&client).await?;
+                let named = lists::named_accounts(&client, &charts, &query.text("name")?).await?;
+                ok(&Vec::from_iter(named.iter().map(AccountView::from)))
             }
             ("GET", ["ledgers", ledger, "transaction"]) => {
                 let ledger: NonZeroU32 = ledger.parse().map_err(|_| Problem::absent())?;
@@ -240,7 +246,8 @@ impl Console {
                 let ledger = query.number("ledger")?.unwrap_or(0);
                 let code = query.number("code")?.unwrap_or(0);
                 let after = query.time("after")?.unwrap_or(0);
-                ok(&lists::accounts(&viewer.reader().await?, ledger, code, after).await?)
+                let client = viewer.reader().await?;
+                with_parties(&client, lists::accounts(&client, ledger, code, after).await?).await
             }
             ("GET", ["trial-balance"]) => {
                 let ledger = query.number("ledger")?.unwrap_or(0);
@@ -296,22 +303,12 @@ impl Console {
             Err(_) => see_ledger,
         };
         let may = Permissions { see_cluster: may_see_cluster(&viewer.global).await?, see_ledger, see_all_ledgers };
-        Ok(Session { version: env!("CARGO_PKG_VERSION"), names: self.names(viewer, client).await?, may })
-    }
-
-    /// Returns the names of the ledgers and accounts that a viewer may see.
-    async fn names(&self, viewer: &Viewer, reader: Result<Client, ClientError>) -> Result<Names, Problem> {
-        match reader {
-            _ if matches!(self.viewers, Viewers::Own(_)) => Ok(self.names.clone()),
-            Ok(client) => Ok(readable_names(&self.names, &client).await?),
-            // An operator reads no account, but sees totals: of every ledger, if it may read the audit trail.
-            Err(ClientError::NotAllowed { .. }) => {
-                let has_all_ledgers = nodes::any(&viewer.global).await?.0.audit(1, 1).await.is_ok();
-                let ledgers = if has_all_ledgers { self.names.ledgers.clone() } else { Default::default() };
-                Ok(Names { time_zone: self.names.time_zone.clone(), ledgers, ..Names::default() })
-            }
-            Err(error) => Err(error.into()),
-        }
+        let ledgers = match declared_ledgers(viewer, client).await {
+            // The status page must open while no node responds. Each page reads the declarations again.
+            Err(ClientError::Unavailable { .. }) => BTreeMap::new(),
+            ledgers => ledgers?,
+        };
+        Ok(Session { version: env!("CARGO_PKG_VERSION"), ledgers, may })
     }
 
     async fn trial_balance(&self, viewer: &Viewer, ledger: u32, at: Option<u64>) -> Answer {
@@ -363,7 +360,20 @@ impl Console {
     }
 }
 
-/// Responds with `body`, and with the references of the accounts that it names.
+/// Returns the declared ledgers that a viewer may see. `reader` is the result of [`Viewer::reader`].
+async fn declared_ledgers(
+    viewer: &Viewer,
+    reader: Result<Client, ClientError>,
+) -> Result<BTreeMap<u32, LedgerView>, ClientError> {
+    let client = match reader {
+        // An operator reads no account, but sees the totals of ledgers, also without a quorum.
+        Err(ClientError::NotAllowed { .. }) => viewer.client.with_consistency(Consistency::Local),
+        reader => reader?,
+    };
+    declarations::read(&client).await
+}
+
+/// Responds with `body`, and with the names and references of its accounts.
 async fn with_parties(client: &Client, body: impl Serialize) -> Answer {
     ok(&parties::with_references(client, body).await?)
 }
@@ -441,7 +451,7 @@ mod tests {
             timeout: Duration::from_millis(50),
             credentials: Default::default(),
         };
-        Console::new(Viewers::with_own_credentials(&global).expect("it connects later"), None, Names::default())
+        Console::new(Viewers::with_own_credentials(&global).expect("it connects later"), None)
     }
 
     #[tokio::test]
@@ -493,7 +503,7 @@ mod tests {
         let status = |path| page(&Method::GET, path).map_or_else(|problem| problem.status, |page| page.status());
         assert_eq!(status("/accounts/7"), StatusCode::OK);
         assert_eq!(status("/assets/app.js"), StatusCode::OK);
-        assert_eq!(status("/assets/../names.rs"), StatusCode::NOT_FOUND);
+        assert_eq!(status("/assets/../routes.rs"), StatusCode::NOT_FOUND);
         assert!(page(&Method::POST, "/").is_err());
     }
 }

@@ -18,7 +18,7 @@ use std::{
 
 use jangbu_client::{Client, ClientError, Consistency, reason};
 use jangbu_cluster::connection::{self, GlobalOptions};
-use jangbu_ledger::AccountId;
+use jangbu_ledger::{AccountId, QueryFilter, TIMESTAMP_MAX};
 use jangbu_program::failure::{Failure, Kind};
 use jangbu_proto::{Secret, token::BearerToken};
 use tokio::{sync::Semaphore, task::JoinSet};
@@ -50,7 +50,7 @@ pub enum Viewers {
 pub struct Viewer {
     pub global: GlobalOptions,
     pub watch: tokio::sync::Mutex<Watch>,
-    client: Client,
+    pub(crate) client: Client,
     /// The client of the newest replica, for reads without a quorum, and the time until which it is used.
     cut_off: Mutex<Option<(Client, Instant)>>,
     used_at: Mutex<Instant>,
@@ -210,6 +210,16 @@ pub(crate) async fn may_see_cluster(global: &GlobalOptions) -> Result<bool, Fail
         }
     }
     Ok(true)
+}
+
+/// Returns whether a client may read a ledger, or all ledgers for ledger 0. It tries a query that matches nothing.
+pub(crate) async fn may_read(client: &Client, ledger: u32) -> Result<bool, ClientError> {
+    let filter = QueryFilter { ledger, timestamp_min: TIMESTAMP_MAX, limit: 1, ..QueryFilter::default() };
+    match client.query_transfers(&filter).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::NotAllowed { reason, .. }) if connection::is_denial(&reason) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Makes a small read, and returns the log index at which it was served.

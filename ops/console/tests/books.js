@@ -20,11 +20,11 @@ export const FROZEN = "601";
 export const SHOP = "602";
 /** The accounts of a ride. The driver's reference imitates the name of `CASH`. */
 export const RIDE = { rider: "611", promo: "612", clearing: "613", driver: "614", fees: "615" };
-/** A ledger that the names file doesn't list, and the reference of an account in it. */
+/** A ledger that isn't declared, and the reference of an account in it. */
 export const UNNAMED_LEDGER = 33;
 export const SECRET = "secret:1";
 /** A ledger whose orders have fees and cashback. Its books are closed up to the end of `CLOSED_DAY`. */
-export const MARKET_LEDGER = 34;
+export const MARKET_LEDGER = 934;
 export const CLOSED_DAY = "2025-11-30";
 /** Text that would be markup, a formula, or part of an address if it weren't escaped. */
 export const MARKUP = '<img src=x onerror="alert(1)">';
@@ -33,39 +33,35 @@ export const ORDER = "주문/2026?a=1&b=%";
 /** Ids of 39 digits, as UUIDs are. */
 export const wallet = (index) => String((0xf47ac10bn << 96n) | (0x58ccn << 64n) | BigInt(index + 1));
 
-export const NAMES = `
-time_zone = "Asia/Seoul"
-debit_side_codes = [2]
-
-[ledgers.410]
-name = "Onnuri vouchers"
-currency = "KRW"
-
-[ledgers.840]
-name = "Cards"
-currency = "USD"
-decimals = 2
-
-[ledgers.900]
-name = "Mileage"
-currency = "points"
-decimals = 2
-
-[account_codes]
-1 = "trust"
-2 = "budget"
-10 = "wallet"
-20 = "merchant"
-
-[transfer_codes]
-1 = "Purchase"
-2 = "Subsidy"
-3 = "Payment"
-4 = "Reservation"
-5 = "Commission"
-6 = "Earnings"
+function declaration({ name, number, label, currency, decimals, zone = "Asia/Seoul" }) {
+  return `
+name = "${name}"
+number = ${number}
+label = '${label}'
+currency = "${currency}"
+decimals = ${decimals}
+time_zone = "${zone}"
 
 [accounts]
+trust = { type = "liability", code = 1 }
+budget = { type = "expense", code = 2 }
+wallet = { type = "liability", code = 10 }
+merchant = { type = "liability", code = 20 }
+bank = { type = "asset" }
+member = { type = "liability", key = "text" }
+
+[transfers]
+purchase = { code = 1, label = "Purchase" }
+subsidy = { code = 2, label = "Subsidy" }
+payment = { code = 3, label = "Payment" }
+reservation = { code = 4, label = "Reservation" }
+commission = { code = 5, label = "Commission" }
+earnings = { code = 6, label = "Earnings" }
+`;
+}
+
+const VOUCHER_LABELS = `
+[labels]
 1 = "Cash in trust"
 2 = "Subsidy 2026"
 613 = "Clearing"
@@ -75,6 +71,26 @@ decimals = 2
 1011 = "=1+1"
 ${wallet(0)} = "Kim Minji"
 `;
+
+/** The declarations that exist from the start. The ledger of cards tries to label an account of the vouchers. */
+export const DECLARATIONS = [
+  declaration({ name: "vouchers", number: 410, label: "Onnuri vouchers", currency: "KRW", decimals: 0 }) +
+    VOUCHER_LABELS,
+  declaration({ name: "cards", number: 840, label: "Cards", currency: "USD", decimals: 2 }) +
+    `[labels]\n${RIDE.driver} = "Impostor"\n`,
+  declaration({ name: "mileage", number: 900, label: "Mileage", currency: "points", decimals: 2 }),
+  declaration({ name: "market", number: MARKET_LEDGER, label: "Market", currency: "KRW", decimals: 0 }),
+];
+
+/** A declaration that is applied while a console runs. */
+export const LATE_DECLARATION = declaration({
+  name: "eur",
+  number: 978,
+  label: MARKUP,
+  currency: "EUR",
+  decimals: 2,
+  zone: "Europe/Berlin",
+});
 
 /** A client of one node's HTTP API, with the cluster's own certificate or that of another client. */
 export function api(cluster, client = "dev") {

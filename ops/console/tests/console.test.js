@@ -17,13 +17,14 @@ import {
   balanceOf,
   CASH,
   CLOSED_DAY,
+  DECLARATIONS,
   fill,
   FORMULA,
   FROZEN,
+  LATE_DECLARATION,
   MARKET_LEDGER,
   MARKUP,
   MERCHANT,
-  NAMES,
   ORDER,
   POINTS,
   RIDE,
@@ -55,14 +56,7 @@ async function serve(...options) {
   const { JANGBU_CA, JANGBU_CERT, JANGBU_KEY } = credentialsOf("auditor");
   const credentials = ["--ca", JANGBU_CA];
   const own = ["--cert", JANGBU_CERT, "--key", JANGBU_KEY];
-  const words = [
-    "console",
-    "--names",
-    join(WORK, "names.toml"),
-    "--endpoints",
-    cluster.endpoints.join(","),
-    ...credentials,
-  ];
+  const words = ["console", "--endpoints", cluster.endpoints.join(","), ...credentials];
   const isForTeam = options.includes("--listen");
   const process_ = spawn(join(BINARIES, "jangbu"), [...words, ...(isForTeam ? [] : own), ...options], {
     stdio: ["ignore", "pipe", "inherit"],
@@ -109,11 +103,11 @@ async function open(address, { language = "en", viewport = DESK, ...options } = 
 before(
   async () => {
     mkdirSync(PICTURES, { recursive: true });
-    writeFileSync(join(WORK, "names.toml"), NAMES);
     cluster = JSON.parse(dev("start", "-o", "json"));
     for (const role of ["auditor", "writer", "account-admin", "admin"]) {
       jangbu("cert", "client", role, "--roles", role, "--ledgers", "all", "--dir", join(CLUSTER, "certs"));
     }
+    DECLARATIONS.forEach(declare);
     known = await fill(cluster);
     browser = await launchBrowser();
   },
@@ -347,6 +341,7 @@ test("a day begins when its date is first shown, also where the clocks change at
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   await visit("find/");
   await see(words["find.how"]);
+  await page.waitForLoadState("networkidle");
   for (const [zone, date, begins] of [
     ["America/Santiago", "2024-09-08", "2024-09-08T04:00Z"],
     ["America/Santiago", "2024-04-07", "2024-04-07T04:00Z"],
@@ -358,9 +353,9 @@ test("a day begins when its date is first shown, also where the clocks change at
   ]) {
     const found = await page.evaluate(
       async ([time_zone, day]) => {
-        const { dayBegins, milliseconds, setNames } = await import("/assets/format.js");
-        setNames({ time_zone });
-        return milliseconds(dayBegins(day));
+        const { dayBegins, milliseconds, setLedgers } = await import("/assets/format.js");
+        setLedgers({ 1: { time_zone } });
+        return milliseconds(dayBegins(day, 1));
       },
       [zone, date],
     );
@@ -412,7 +407,7 @@ test("a reference finds its accounts and transfers, and a refund leads to its pa
   assert.equal(await page.locator("main").evaluate((main) => getComputedStyle(main).outlineStyle), "none");
   await search(page, "시장");
   await see("통인시장");
-  assert.equal(await page.locator("main li").count(), 2, "each name that has this part");
+  assert.equal(await page.locator("table.accounts tbody tr").count(), 2, "each label that has this part");
   await search(page, ORDER);
   await page.locator(".booking").first().waitFor();
   assert.equal(await page.locator(".booking li").count(), 2);
@@ -568,7 +563,7 @@ test("a frozen card's statement shows the note of a decline, which doesn't look 
   await end();
 });
 
-test("a transaction is found in each named ledger, and in a ledger that the user gives", async () => {
+test("a transaction is found in each declared ledger, and in a ledger that the user gives", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   await visit("find/twice");
   assert.deepEqual(await lines(page, ".transactions td.number"), ["–", "12.50 points"]);
@@ -762,6 +757,29 @@ test("any form of an id finds its account, and so does a name", async () => {
   await end();
 });
 
+test("a ledger that is declared while a page is open shows its names, its currency and its zone", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("find/");
+  await see(words["find.how"]);
+  declare(LATE_DECLARATION);
+  const items = [{ amount: "1250", sources: [{ account_id: "bank" }], to: "member:alice" }];
+  await api(cluster)("PUT", "/v1/ledgers/eur/transactions/top-up-1", { items });
+
+  await search(page, "member:alice");
+  await see(MARKUP);
+  await see("Accounting days use Europe/Berlin");
+  assert.deepEqual(await lines(page, "h1, .balance strong"), ["member:alice", "12.50 EUR"]);
+  assert.equal(await page.locator("main img, main .reference").count(), 0, "a label is text, and a name is unmarked");
+  await page.locator(".statement").getByRole("link", { name: "bank", exact: true }).click();
+  await page.getByRole("heading", { name: "bank", exact: true }).waitFor();
+  assert.deepEqual(await lines(page, ".balance strong"), ["12.50 EUR"], "an asset is on the debit side");
+  await end();
+});
+
+test("a names file is refused with the command that converts it", () => {
+  assert.throws(() => jangbu("console", "--names", "names.toml"), /jangbu ledger from-names/);
+});
+
 test("a phone shows all of it", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"), { language: "ko", viewport: PHONE });
   for (const [name, path, key] of [
@@ -838,12 +856,14 @@ test("a token decides what a team's browser sees", async () => {
   assert.equal((await fetch(`${address}api/status`)).status, 401);
   const clerkToken = token("clerk", "reader", "410");
   const lowercase = await fetch(`${address}api/session`, { headers: { authorization: `bearer ${clerkToken}` } });
-  assert.equal(lowercase.status, 200, await lowercase.text());
+  assert.equal(lowercase.status, 200);
+  assert.deepEqual(Object.keys((await lowercase.json()).ledgers), ["410"]);
 
   const asClerk = async (path) => {
     const response = await fetch(`${address}api/${path}`, { headers: { authorization: `Bearer ${clerkToken}` } });
     return response.json();
   };
+  assert.deepEqual(await asClerk("named?name=member:alice"), [], "it is of another ledger");
   const absent = await asClerk("ledgers/410/transaction?id=none");
   assert.deepEqual(await asClerk("ledgers/900/transaction?id=twice"), absent);
   assert.deepEqual(await asClerk("ledgers/840/transaction?id=exceeds_credits"), absent);
@@ -910,6 +930,12 @@ test("a token decides what a team's browser sees", async () => {
 function asAdmin(...words) {
   const env = { ...process.env, ...credentialsOf("admin"), JANGBU_GRPC_ENDPOINTS: cluster.endpoints.join(",") };
   return execFileSync(join(BINARIES, "jangbu"), words, { env, encoding: "utf8" });
+}
+
+function declare(declaration) {
+  const file = join(WORK, "ledger.toml");
+  writeFileSync(file, declaration);
+  asAdmin("ledger", "apply", file);
 }
 
 test("suspended writes are the headline, with the command that resumes them", async () => {

@@ -71,10 +71,18 @@ async function freeAddress() {
 }
 
 function serve(address, ...options) {
-  const own = ["--listen", new URL(address).host, "--names", join(TRIAL, "names.toml")];
+  const own = ["--listen", new URL(address).host];
   const nodes = ["--endpoints", cluster.endpoints.join(","), "--ca", CA];
   const oidc = ["--oidc-issuer", issuer, "--oidc-redirect-url", address];
   return start(/Ctrl-C/, JANGBU, "console", ...own, ...nodes, ...oidc, ...options);
+}
+
+async function declare(declaration) {
+  const file = join(WORK, "ledger.toml");
+  writeFileSync(file, declaration);
+  const own = ["--cert", join(CLUSTER, "certs/client-dev.crt"), "--key", join(CLUSTER, "certs/client-dev.key")];
+  const nodes = ["--endpoints", cluster.endpoints.join(","), "--ca", CA];
+  await promisify(execFile)(JANGBU, ["ledger", "apply", file, ...nodes, ...own]);
 }
 
 async function startCluster() {
@@ -83,6 +91,8 @@ async function startCluster() {
     .replace("jangbu-dev/trial-keys.json", KEYS_FILE);
   writeFileSync(join(WORK, "oidc.toml"), sections);
   cluster = JSON.parse(dev("start", "--nodes", "1", "--oidc", join(WORK, "oidc.toml"), "-o", "json"));
+  await declare('name = "shop"\nnumber = 700\nlabel = "Shop"\ncurrency = "KRW"\ndecimals = 0\n');
+  await declare('name = "payroll"\nnumber = 978\nlabel = "Payroll"\ncurrency = "EUR"\ndecimals = 2\n');
   const accounts = [
     { id: "1", ledger: 700, code: 1, reference: "customer:17" },
     { id: "2", ledger: 700, code: 1, reference: "merchant:4" },

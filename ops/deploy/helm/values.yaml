@@ -204,8 +204,6 @@ console:
   tlsSecret: ""
   # The RELEASE-console Service, which exists only if `tlsSecret` is set.
   service: { type: ClusterIP, annotations: {}, loadBalancerSourceRanges: [] }
-  # The contents of the names file (docs/operating/console.md#names).
-  names: ""
   signIn:
     # The `oidc` entry that users sign in with. If this is empty, the console has no "Sign in" button.
     provider: ""

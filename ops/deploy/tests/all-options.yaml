@@ -74,7 +74,6 @@ console:
   service: *service
   enabled: true
   tlsSecret: console
-  names: 'time_zone = "Asia/Seoul"'
   signIn:
     provider: corp
     clientId: console

@@ -95,6 +95,7 @@ class Chart(unittest.TestCase):
             "backup.retention.keep=3": "backup.retention",
             "maintenance.readBackup=true": "maintenance.voters",
             "console.service.type=LoadBalancer": "console.tlsSecret",
+            "console.names=x": "jangbu ledger from-names",
             "controller.service.type=LoadBalancer": "service",
             "toolbox.podLabel.a=b": "podLabel",
             "listenAddress=127.0.0.1": "listenAddress",

@@ -2,5 +2,6 @@
 
 pub mod columns;
 pub mod manifest;
+pub mod names;
 pub mod postings;
 pub mod table;

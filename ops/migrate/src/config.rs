@@ -13,12 +13,14 @@ use clap::{
     Parser,
     error::{ContextKind, ErrorKind},
 };
+use jangbu_client::Client;
 use jangbu_formats::import::{amount::Scale, csv::CsvOptions, extract::Extract};
-use jangbu_program::{failure::Failure, progress};
+use jangbu_program::{charts, failure::Failure, progress};
 use serde::Deserialize;
 
 use crate::{
     csv_files::{self, ReadingOptions},
+    declarations,
     postgres::{Postgres, Scope},
 };
 
@@ -34,6 +36,8 @@ struct File {
     import_options: Vec<String>,
     /// The decimal places: one number, or a table with a number for each ledger.
     scale: Option<toml::Value>,
+    #[serde(default)]
+    in_currency: bool,
     #[serde(default)]
     text_ids: bool,
     #[serde(default)]
@@ -110,6 +114,9 @@ impl Migration {
         if file.text_ids {
             arguments.push("--text-ids".into());
         }
+        if file.in_currency {
+            arguments.push("--in-currency".into());
+        }
         let options = ImportOptions::try_parse_from(arguments);
         let options = options.map_err(|error| {
             // An unknown option isn't named, because clap would quote the user's text, which may have a password.
@@ -124,6 +131,9 @@ impl Migration {
         if let Some(value) = &file.scale {
             if file.import_options.iter().any(|option| option.starts_with("--scale")) {
                 return Err(invalid("scale: also set by --scale in import_options").advise("remove one of them"));
+            }
+            if matches!(reading.scale, Scale::Declared(_)) {
+                return Err(invalid("scale: can't be combined with in_currency").advise("remove `scale`"));
             }
             reading.scale = scale(value).ok_or_else(|| {
                 invalid(&format!("scale: expected 0 to {} decimal places", Scale::PLACES_MAX))
@@ -156,6 +166,15 @@ impl Migration {
             writable: file.writable,
             failback: file.failback,
         })
+    }
+
+    /// Reads the cluster's declarations, with which the source is read from then on. Blocks on a quorum.
+    pub async fn read_declarations(&mut self, client: &Client) -> Result<(), Failure> {
+        let charts = charts::read(client).await?;
+        match &mut self.source {
+            Source::Postgres(postgres) => declarations::apply(&charts, &mut postgres.reading),
+            Source::Files { reading, .. } => declarations::apply(&charts, reading),
+        }
     }
 
     /// Returns the source's database. Fails if the source consists of files.
@@ -235,6 +254,7 @@ mod tests {
             ("scale = { 'URL' = 2 }", "scale: expected 0 to 18"),
             ("scale = { 978 = 19 }", "scale: expected 0 to 18"),
             ("scale = { 36 = 2, 036 = 0 }", "scale: expected 0 to 18"),
+            ("scale = 2\nin_currency = true", "scale: can't be combined with in_currency"),
             ("write_block = 'URL'", "write_block: invalid type"),
             ("url = 'URL'", "line 1, column 1: url: unknown field, expected one of `source`"),
             ("'URL' = 1", "line 1, column 1: unknown field"),

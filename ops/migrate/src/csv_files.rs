@@ -2,7 +2,11 @@
 //!
 //! Not here: parsing the rows (`ops/formats/src/import`).
 
-use std::{collections::BTreeSet, fs::File, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    path::Path,
+};
 
 use clap::Args;
 use jangbu_formats::import::{
@@ -12,6 +16,8 @@ use jangbu_formats::import::{
 };
 use jangbu_program::{failure::Failure, interruption, progress, time_zone::TimeZone};
 
+use crate::declarations;
+
 /// How to read a CSV file.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Reading CSV")]
@@ -19,7 +25,8 @@ pub struct ReadingOptions {
     /// Read a transfer field from a column, as FIELD=COLUMN. Can be repeated.
     #[arg(long, value_name = "FIELD=COLUMN", value_parser = field)]
     map: Vec<(String, String)>,
-    /// Set a field to the same value in all transfers, as FIELD=VALUE. Can be repeated.
+    /// Set a field to the same value in all transfers, as FIELD=VALUE. Can be repeated. A declared ledger can be given
+    /// by its name.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = field)]
     set: Vec<(String, String)>,
     /// Derive ids from this column if the file has no ids. Can be repeated. Identical rows in one file get different
@@ -37,7 +44,11 @@ pub struct ReadingOptions {
     /// The currency symbol or code that appears before or after amounts.
     #[arg(long, value_name = "SIGN")]
     currency: Option<String>,
-    /// The number of decimal places between the file's unit and the ledger's unit. With 2, 12.50 becomes 1250.
+    /// Read amounts in the currency of each row's ledger, which must be declared: with 2 decimals, 12.50 becomes 1250.
+    /// By default, amounts are minor units.
+    #[arg(long, conflicts_with = "scale")]
+    in_currency: bool,
+    /// For one undeclared ledger, the number of decimal places between the file's unit and the ledger's unit.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(Scale::PLACES_MAX)))]
     scale: u32,
     /// A value in the direction column that marks rows moving money from the debit account to the credit account. Can
@@ -50,7 +61,8 @@ pub struct ReadingOptions {
     /// The order of year, month and day in dates: ymd, dmy or mdy.
     #[arg(long, value_name = "ORDER", default_value = "ymd")]
     date_order: date::Order,
-    /// The IANA time zone for dates and times that have no UTC offset, such as Europe/Berlin.
+    /// The IANA time zone for dates and times that have no UTC offset, such as Europe/Berlin. Default: the declared
+    /// time zone of each row's ledger.
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<TimeZone>,
     /// The file lists the newest row first.
@@ -90,7 +102,7 @@ impl ReadingOptions {
             text_ids: options.text_ids,
             notation: options.amount_format,
             currency: options.currency,
-            scale: Scale::All(options.scale),
+            scale: if options.in_currency { Scale::Declared(BTreeMap::new()) } else { Scale::All(options.scale) },
             forward_if: options.forward_if,
             reverse_if: options.reverse_if,
             date_order: options.date_order,
@@ -100,6 +112,7 @@ impl ReadingOptions {
             separator: options.separator.as_ref().map(|name| if name == "tab" { b'\t' } else { name.as_bytes()[0] }),
             skip_lines: options.skip_lines,
             multiline: options.multiline,
+            ..csv::CsvOptions::default()
         })
     }
 }
@@ -117,7 +130,7 @@ fn field(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Reads CSV files. Blocks on the disk.
+/// Reads CSV files, and checks the scale. Blocks on the disk.
 pub fn read_files(
     transfers: &Path,
     accounts: Option<&Path>,
@@ -131,5 +144,7 @@ pub fn read_files(
     let extract = Extract::read(bar.wrap_read(transfers), accounts, reading, Origin::File, is_whole_history);
     bar.finish_and_clear();
     interruption::check()?;
-    extract
+    let extract = extract?;
+    declarations::check_scale(reading, &extract.source_ledgers)?;
+    Ok(extract)
 }

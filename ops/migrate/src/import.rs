@@ -21,22 +21,28 @@ pub mod plan;
 pub mod report;
 pub mod run;
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::Args;
 use jangbu_client::Client;
 use jangbu_cluster::connection::GlobalOptions;
-use jangbu_program::{failure::Failure, output, progress, text};
+use jangbu_formats::import::extract::Extract;
+use jangbu_program::{charts, failure::Failure, output, progress, text};
+use jangbu_proto::chart::Charts;
 
 use self::{plan::Plan, report::Report};
 use crate::{
     csv_files::{ReadingOptions, read_files},
+    declarations,
     target::{RETRY_TIMEOUT, Target},
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu import payments.csv --format csv --accounts accounts.csv --scale 2 --dry-run
+  jangbu import payments.csv --format csv --accounts accounts.csv --in-currency --dry-run
   jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amount-format 1.234,56
 
 Transfer CSV columns:     id debit_account_id credit_account_id amount ledger code
@@ -45,23 +51,26 @@ Transfer CSV columns:     id debit_account_id credit_account_id amount ledger co
                           effective_at
 Account CSV columns:      id ledger code
   optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
-Files must be UTF-8, with cells separated by commas, semicolons, tabs or |.
+Files must be UTF-8, with cells separated by commas, semicolons, tabs or |. Amounts are minor units, such as cents,
+unless you specify --in-currency.
 
 A bank statement has no ids and covers a single account. This statement is for account 41, whose
 payments come from and go to account 9000:
   Date;Text;Out;In;Balance
-  2025-12-01;Salary;;2,500.00;2,500.00
-  2025-12-02;Coffee;4.50;;2,495.50
+  2025-12-01;Salary;;250,000;250,000
+  2025-12-02;Coffee;450;;249,550
 Import it with:
-  jangbu import statement.csv --format csv --accounts accounts.csv --scale 2 --amount-format 1,234.56 \\
-    --set debit_account_id=41 --set credit_account_id=9000 --set ledger=700 --set code=1 \\
+  jangbu import statement.csv --format csv --accounts accounts.csv --amount-format 1,234.56 \\
+    --set debit_account_id=41 --set credit_account_id=9000 --set ledger=392 --set code=1 \\
     --map amount=Out --map reverse_amount=In --map debit_balance_after=Balance \\
-    --map timestamp=Date --time-zone Asia/Seoul \\
+    --map timestamp=Date --time-zone Asia/Tokyo \\
     --id-from debit_account_id --id-from Date --id-from Balance
 If one column holds both directions, with a minus sign for outgoing payments:
     --set debit_account_id=9000 --set credit_account_id=41 --map signed_amount=Amount
 If a column contains D for outgoing payments and C for incoming payments:
     --map amount=Amount --forward-if Side=D --reverse-if Side=C
+If amounts have decimals, and the ledger is declared with its time zone:
+    --set ledger=eur --in-currency
 
 Every row is first checked against the ledger's rules. Nothing is created if any row is invalid (exit code 2),
 doesn't match its recorded balance (3) or would be refused (7). If an end balance differs, the exit code is 3.
@@ -130,10 +139,27 @@ impl Arguments {
         Ok(global.client()?.with_retry_timeout(self.retry_timeout))
     }
 
+    /// Reads the files, with the cluster's declarations if they are needed. Blocks on the disk and on a quorum.
+    async fn extract(&self, global: &GlobalOptions) -> Result<Extract, Failure> {
+        let mut reading = self.reading.reading()?;
+        let accounts = self.accounts.as_deref();
+        // Invalid rows are reported without waiting for the cluster, unless a declared time zone may make them valid.
+        if !declarations::are_required(&reading) {
+            let extract = read_files(&self.file, accounts, &reading, false)?;
+            let can_read_again = self.file.is_file() && accounts.is_none_or(Path::is_file);
+            if !extract.is_missing_time_zone() || !can_read_again {
+                return Ok(extract);
+            }
+        }
+        let charts = if global.has_cluster()? { charts::read(&self.client(global)?).await? } else { Charts::default() };
+        declarations::apply(&charts, &mut reading)?;
+        read_files(&self.file, accounts, &reading, false)
+    }
+
     /// Plans the import of CSV files. Unless this is a dry run or the plan has problems, creates the rows and compares
     /// the balances.
     pub async fn report_of(&self, global: &GlobalOptions) -> Result<Report, Failure> {
-        let extract = read_files(&self.file, self.accounts.as_deref(), &self.reading.reading()?, false)?;
+        let extract = self.extract(global).await?;
         let mut report = Report::of(&extract, self.file.display().to_string(), self.dry_run);
         // A dry run continues despite invalid rows, so that it reports all problems at once.
         if !extract.problems.is_empty() && (!self.dry_run || extract.is_empty()) {

@@ -12,6 +12,7 @@
 //!     target              reads the cluster
 //!     config              migrate.toml, which names the source
 //!     csv_files           reads a source of CSV files
+//!     declarations        applies the declared decimals and time zones to a source
 //!     postgres            reads a source in PostgreSQL
 //!     write_block         the triggers that refuse writes to PostgreSQL after the cutover
 //!     compare             compares one row with the ledger's record
@@ -26,6 +27,7 @@
 pub mod compare;
 pub mod config;
 pub mod csv_files;
+pub mod declarations;
 pub mod difference;
 pub mod excerpt;
 pub mod import;

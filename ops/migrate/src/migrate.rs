@@ -33,7 +33,7 @@ use jangbu_program::{
   accounts    = "SELECT id, 410 AS ledger, 1 AS code, balance FROM wallets"
   transfers   = """SELECT id, payer AS debit_account_id, payee AS credit_account_id, amount,
     410 AS ledger, 1 AS code, created_at AS timestamp, seq AS position FROM payments"""
-  scale       = 2                                # or per ledger: { 978 = 2, 392 = 0 }
+  in_currency = true                             # scales amounts by their ledger's declaration
   write_block = ["wallets", "payments"]
   [failback]
   transfer    = "SELECT apply_payment($1::numeric, $2::bigint, $3::bigint, $4::numeric)"

@@ -33,6 +33,7 @@ use tokio_postgres::{
 };
 
 pub use self::position::PositionType;
+use crate::declarations;
 
 const READ_ONLY: &str = "SET default_transaction_read_only = on";
 
@@ -198,6 +199,7 @@ impl Connection<'_> {
         let mut extract = tokio::task::block_in_place(|| {
             Extract::read(transfers, accounts, &self.source.reading, Origin::Query, from.is_none())
         })?;
+        declarations::check_scale(&self.source.reading, &extract.source_ledgers)?;
         // A NULL, as from an outer join or an empty sum, counts as 0. If it weren't compared, a lost balance would
         // pass.
         let has_balance = extract.account_fields.contains("balance");

@@ -58,8 +58,9 @@ impl Arguments {
     /// Compares the ledger with the source, and reports the differences that aren't accepted. Fails if there is one.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let accepted = Accepted::read(self.accept.as_deref())?;
-        let migration = Migration::read(&self.file)?;
+        let mut migration = Migration::read(&self.file)?;
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        migration.read_declarations(&client).await?;
         let (manifest, mut differences) =
             source_comparison::compare(&migration, Target { client: &client }, self.wait).await?;
 

@@ -27,6 +27,11 @@ NO_REFUNDS = "no row is a refund"
 NUMBERS = itertools.count(1)
 
 
+def scale_of(*ledgers: int) -> dict[str, int | None]:
+    """Returns the settings that give each of several undeclared ledgers two decimal places."""
+    return {"scale": None} | {f"scale.{ledger}": 2 for ledger in ledgers}
+
+
 class Bank(World):
     """An empty cluster, a database with schema.sql, and a migrate.toml for both."""
 

@@ -14,7 +14,7 @@ import unittest
 import uuid
 from pathlib import Path
 
-from bank import ACCOUNTS, FAILBACK, LEDGER, NO_REFUNDS, TRANSFERS, Bank, Load, balance, reads
+from bank import ACCOUNTS, FAILBACK, LEDGER, NO_REFUNDS, TRANSFERS, Bank, Load, balance, reads, scale_of
 from harness import ROOT, run, wait_for
 from postgresql import Proxy, Session, postgres
 
@@ -296,7 +296,7 @@ class Assess(Case):
             ACCOUNTS.replace("''", "'closed'"),
             ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + may_overdraw::int AS"),
         ):
-            bank.configure(accounts=accounts)
+            bank.configure(accounts=accounts, **scale_of(LEDGER, LEDGER + 1))
             report = bank.assess(code=3)
             self.assertEqual(
                 (self.problems(report), report["end_balance_mismatches"]), ([("refused", "transfer", "1")], [])
@@ -314,6 +314,19 @@ class Assess(Case):
             bank.copy()
             self.assertTrue(bank.has_transfer(id), future)
 
+    def test_in_currency_scales_by_the_declaration_which_no_scale_may_contradict(self) -> None:
+        bank = self.bank()
+        bank.configure(scale=None, in_currency=True)
+        self.assertIn(f"aren't declared: {LEDGER}", bank.copy(code=2).stderr)
+        (bank.directory / "usd.toml").write_text(f'name = "usd"\nnumber = {LEDGER}\ncurrency = "USD"\ndecimals = 2\n')
+        bank.jangbu("ledger", "apply", "usd.toml")
+        bank.configure(scale=3)
+        self.assertIn("is declared with 2 decimals", bank.copy(code=2).stderr)
+        self.assert_empty(bank)
+        bank.configure(scale=None, in_currency=True)
+        bank.copy()
+        bank.assert_equal()
+
     def test_a_bad_account_is_named_once(self):
         bank = self.bank()
         bank.sql("DELETE FROM wallets WHERE id = 9")
@@ -322,6 +335,8 @@ class Assess(Case):
             CASE id WHEN 5 THEN 'closed' ELSE flags END AS flags, CASE id WHEN 7 THEN 1 ELSE ledger END AS ledger
             FROM ({ACCOUNTS}) AS wallets"""
         bank.configure(accounts=accounts)
+        self.assertIn("several undeclared ledgers: 1, 410", bank.copy(code=2).stderr)
+        bank.configure(accounts=accounts, **scale_of(1, LEDGER))
         invalid, *refused = bank.assess(code=3)["problems"]
         self.assertEqual((invalid["record"], invalid["key"]), ("account", "1"))
         self.assertEqual(
@@ -1628,7 +1643,8 @@ class Failback(Case):
         # With two ledgers in the source, `failback` reads the events of all ledgers.
         bank.sql("INSERT INTO wallets VALUES (50)")
         accounts = ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + 2 * (id = 50)::int AS")
-        bank.configure("owner", accounts=accounts)
+        scale = scale_of(LEDGER, LEDGER + 2)
+        bank.configure("owner", accounts=accounts, **scale)
         bank.copy()
         bank.migrate("cutover")
         failback, has_moved = bank.start("failback"), threading.Event()
@@ -1643,7 +1659,7 @@ class Failback(Case):
 
         proxy = bank.enter_context(Proxy())
         proxy.before("request", b"UPDATE jangbu_migration", move_position)
-        bank.configure("owner", port=proxy.port, accounts=accounts)
+        bank.configure("owner", port=proxy.port, accounts=accounts, **scale)
         self.assertNotIn("retrying", bank.migrate("failback", "--finish").stderr)
         self.assertEqual((has_moved.is_set(), bank.has_write_block()), (True, False))
         failback.finish()
@@ -1666,7 +1682,7 @@ class Failback(Case):
         accounts = ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + (id = 50)::int AS")
         # The query takes this lock once payment 101 has come back, which is first in the reconciliation.
         gate = "SELECT count(pg_advisory_xact_lock_shared(1)::text) FROM payments WHERE id = 101"
-        bank.configure("owner", accounts=f"{accounts} WHERE ({gate}) >= 0")
+        bank.configure("owner", accounts=f"{accounts} WHERE ({gate}) >= 0", **scale_of(LEDGER, LEDGER + 1))
         bank.copy()
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 100)

@@ -4,7 +4,7 @@ import csv
 import itertools
 import unittest
 
-from bank import ACCOUNTS, LEDGER, TRANSFERS, Bank
+from bank import ACCOUNTS, LEDGER, TRANSFERS, Bank, scale_of
 
 #: The source has no account in this ledger.
 OTHER = 840
@@ -23,7 +23,8 @@ class PartialChains(unittest.TestCase):
             return query.replace(f"{LEDGER} AS", f"CASE WHEN {wallet} < 50 THEN {LEDGER} ELSE {OTHER} END AS")
 
         accounts = with_both_ledgers(ACCOUNTS, "id")
-        bank.configure("owner", accounts=accounts, transfers=with_both_ledgers(TRANSFERS, "payer"))
+        transfers = with_both_ledgers(TRANSFERS, "payer")
+        bank.configure("owner", accounts=accounts, transfers=transfers, **scale_of(LEDGER, OTHER))
         bank.copy()
         bank.migrate("cutover")
         for id in PAYER[OTHER], PAYEE[OTHER]:

@@ -17,6 +17,7 @@
 pub mod state_copy;
 
 use std::{
+    collections::HashMap,
     fs, io,
     path::{Path, PathBuf},
     sync::{
@@ -30,18 +31,21 @@ use clap::Args;
 use jangbu_cluster::{connection::GlobalOptions, private_directory};
 use jangbu_formats::export::{
     columns::{Expiry, Row as _, TransferRow},
-    manifest::{self, Manifest, Sums, Tally},
+    manifest::{self, DeclaredLedger, Manifest, Sums, Tally},
+    names::Names,
     postings::PostingRow,
-    table::{Format, Sink, Written},
+    table::{Format, Written},
 };
-use jangbu_ledger::{Account, Digest, EventNumber};
+use jangbu_ledger::{Account, AccountId, Digest, EventNumber};
 use jangbu_program::{
+    charts::name_of,
     clock,
     failure::{Failure, IoContext as _, Kind},
     interruption, output, progress,
     temporary_directory::TemporaryDirectory,
     text,
 };
+use jangbu_proto::chart::Charts;
 use jangbu_raft_store::{StoreError, export_reader::ExportReader};
 use serde::Serialize;
 
@@ -110,12 +114,13 @@ impl Arguments {
 
         let cluster_id = state.cluster_id.clone();
         let contents = state.contents.clone();
+        let charts = state.charts.clone();
         let directory = work.directory.path().to_owned();
         let format = self.format;
         let ended = Arc::new(AtomicBool::new(false));
         let watched = ended.clone();
         let mut writing =
-            tokio::task::spawn_blocking(move || write(&contents, cluster_id, format, &directory, &watched));
+            tokio::task::spawn_blocking(move || write(&contents, charts, cluster_id, format, &directory, &watched));
         let written = tokio::select! {
             biased;
             () = shutdown.requested() => {
@@ -163,7 +168,11 @@ fn text_of(report: &Report) -> String {
             "debits and credits are each {} posted, {} pending; transfers total {}",
             ledger.debits_posted, ledger.debits_pending, ledger.transfers_amount
         );
-        pairs.push(("ledger", format!("{}: {sums}", ledger.ledger)));
+        let title = match manifest.declarations.iter().find(|declared| declared.ledger == ledger.ledger) {
+            Some(declared) => format!("{} ({}), in minor units", declared.name, ledger.ledger),
+            None => ledger.ledger.to_string(),
+        };
+        pairs.push(("ledger", format!("{title}: {sums}")));
     }
     pairs.push(("took", format!("{seconds:.1} s, {}; {of_transfers:.0} transfers per second", megabytes(bytes))));
     output::pairs(pairs)
@@ -228,6 +237,7 @@ fn clear(directory: &Path) -> Result<(), Failure> {
 /// Writes all tables, then the manifest. Blocks on the disk.
 fn write(
     contents: &ExportReader,
+    charts: Arc<Charts>,
     cluster_id: String,
     format: Format,
     directory: &Path,
@@ -235,8 +245,11 @@ fn write(
 ) -> Result<Manifest, Failure> {
     let mut copying = Copying { contents, ended, tally: Tally::default(), digest: Digest::EMPTY };
     let mut manifest = outline(contents, cluster_id, format);
-    manifest.files.push(copying.accounts(format.create::<Account>(directory)?)?);
-    manifest.files.extend(copying.events(format, directory)?);
+    manifest.declarations = charts.iter().map(DeclaredLedger::from).collect();
+    let (accounts_file, account_names) = copying.accounts(format, directory, charts.clone())?;
+    manifest.files.push(accounts_file);
+    let names = Arc::new(Names { charts, accounts: account_names });
+    manifest.files.extend(copying.events(format, directory, &names)?);
     copying.check_digest()?;
     manifest.pendings_expiring_count = contents.pendings_expiring().map_err(unreadable)?;
     manifest.sums = copying.tally.finish();
@@ -244,7 +257,7 @@ fn write(
     Ok(manifest)
 }
 
-/// Returns the manifest, as yet without files and sums.
+/// Returns the manifest, as yet without files, sums and declarations.
 fn outline(contents: &ExportReader, cluster_id: String, format: Format) -> Manifest {
     Manifest {
         format_version: manifest::FORMAT_VERSION,
@@ -259,6 +272,7 @@ fn outline(contents: &ExportReader, cluster_id: String, format: Format) -> Manif
         pendings_expiring_count: 0,
         sums: Sums::default(),
         files: Vec::new(),
+        declarations: Vec::new(),
     }
 }
 
@@ -276,20 +290,31 @@ struct Copying<'a> {
 }
 
 impl Copying<'_> {
-    fn accounts(&mut self, mut sink: Box<dyn Sink<Account>>) -> Result<Written, Failure> {
+    /// Writes the accounts, and adds them to the digest and the sums. Also returns the names of the named accounts.
+    fn accounts(
+        &mut self,
+        format: Format,
+        directory: &Path,
+        charts: Arc<Charts>,
+    ) -> Result<(Written, HashMap<AccountId, String>), Failure> {
+        let mut sink = format.create::<Account>(directory, &Arc::new(Names { charts, ..Names::default() }))?;
+        let mut account_names = HashMap::new();
         let bar = progress::bar(Account::TABLE, self.contents.accounts_count());
         let mut next = 0;
         loop {
             let accounts = self.contents.accounts(next).map_err(unreadable)?;
             if accounts.is_empty() {
                 bar.finish_and_clear();
-                return sink.finish();
+                return Ok((sink.finish()?, account_names));
             }
             next += accounts.len() as u64;
             for account in &accounts {
                 self.digest.add_account(account);
                 self.tally.account(account);
                 sink.push(account)?;
+                if let Some(name) = name_of(account) {
+                    account_names.insert(account.id, name.to_owned());
+                }
             }
             bar.inc(accounts.len() as u64);
             self.check_interruption()?;
@@ -297,13 +322,13 @@ impl Copying<'_> {
     }
 
     /// Writes each event as a transfer with its postings, or as an expiry, and adds it to the digest and the sums.
-    fn events(&mut self, format: Format, directory: &Path) -> Result<[Written; 3], Failure> {
+    fn events(&mut self, format: Format, directory: &Path, names: &Arc<Names>) -> Result<[Written; 3], Failure> {
         let authors = self.contents.authors().map_err(unreadable)?;
         self.digest.journal = self.digest.journal.wrapping_add(authors.digest());
 
-        let mut transfers = format.create::<TransferRow>(directory)?;
-        let mut expiries = format.create::<Expiry>(directory)?;
-        let mut postings = format.create::<PostingRow>(directory)?;
+        let mut transfers = format.create::<TransferRow>(directory, names)?;
+        let mut expiries = format.create::<Expiry>(directory, names)?;
+        let mut postings = format.create::<PostingRow>(directory, names)?;
         let bar = progress::bar("events", self.contents.events_count());
         let mut next = 0;
         loop {

@@ -62,15 +62,18 @@ export function accountPage(page) {
   const id = parseId(page.parameter);
   const from = validDate(page.query.get("from"));
   const to = validDate(page.query.get("to"));
+  /** The ledger whose time zone determines the days. It is read only if the period has a bound. */
+  let ledger;
   // A statement is read newest first, so `until` is the cursor of its pages. A bound of 0 means no bound.
   const period = (until) => {
-    const since = from ? dayBegins(from) : 0n;
-    const end = until ?? (to ? dayBegins(to, 1) - 1n : 0n);
+    const since = from ? dayBegins(from, ledger) : 0n;
+    const end = until ?? (to ? dayBegins(to, ledger, 1) - 1n : 0n);
     return `since=${since}&until=${end}`;
   };
   const read = (until, limit = ROWS_PER_PAGE) => page.call(`accounts/${id}/statement?limit=${limit}&${period(until)}`);
 
   const statement = reading(page, async () => {
+    if (from || to) ledger = (await page.call(`find/${id}`)).account?.ledger;
     const first = await read();
     page.title(title(first.account));
     if (hasOpenHolds(first.account)) holds.load();
@@ -93,7 +96,7 @@ export function accountPage(page) {
     const isCut = Boolean(until);
     // A file that lacks the oldest rows opens with the balance before its own first row.
     if (isCut) all.opening = (await read(until, 1)).closing;
-    save(fileName(id, from, to), sheet(all, isCut ? "" : from, to || today()));
+    save(fileName(id, from, to), sheet(all, isCut ? "" : from, to || today(all.account.ledger)));
     return { isCut };
   });
   if (id) statement.load();
@@ -105,13 +108,13 @@ export function accountPage(page) {
     ${openHolds(holds, value.account)}
     <h2>${t("statement")}</h2>
     ${ignoredDates(page, "from", "to")}
-    ${periods(from, to, choose)}
+    ${periods(value.account.ledger, from, to, choose)}
     ${summary(value, saving)}
     ${value.rows.length ? table(value) : nothing}
     ${value.rows.length || value.next_until ? nothing : html`<p class="quiet">${t("statement.empty")}</p>`}
     ${problemText(older.problem)}
     ${value.next_until ? olderButton(older) : nothing}
-    <p class="quiet">${zones()}</p>`;
+    <p class="quiet">${zones(value.account.ledger)}</p>`;
   return () => {
     if (!id) return html`<p class="note">${t("find.no_id", { text: page.parameter })}</p>`;
     if (statement.problem?.kind === "absent") return html`<h1>${t("find.nothing")}</h1>`;
@@ -149,7 +152,7 @@ function available(account) {
     return [t("available"), amount(rest, ledger)];
   }
   if (flags.includes("credits_must_not_exceed_debits")) {
-    const name = t(isDebitSide(account.code) ? "available" : "receivable");
+    const name = t(isDebitSide(account.code, ledger) ? "available" : "receivable");
     const rest = isClosed ? 0n : headroom(account.debits_posted, account.credits_posted, account.credits_pending);
     return [name, amount(rest, ledger)];
   }
@@ -165,13 +168,14 @@ function head({ account, frozen_by: freeze }) {
   const rules = account.flags.filter((flag) => shownFlags.includes(flag)).map((flag) => t(`flag.${flag}`));
 
   const unlessZero = (number) => (number === "0" ? "" : amount(number, ledger));
-  const heldOut = isDebitSide(code) ? account.credits_pending : account.debits_pending;
-  const heldIn = isDebitSide(code) ? account.debits_pending : account.credits_pending;
+  const growsWithDebits = isDebitSide(code, ledger);
+  const heldOut = growsWithDebits ? account.credits_pending : account.debits_pending;
+  const heldIn = growsWithDebits ? account.debits_pending : account.credits_pending;
   return html`
     <div class="head">
       <h1>${title(account, referenceAsName)}${badges(account)}</h1>
-      <p class="balance"><span class="quiet">${t(isDebitSide(code) ? "balance.debit" : "balance")}</span>
-        <strong>${amount(shownBalance(account.balance, code), ledger)}</strong></p>
+      <p class="balance"><span class="quiet">${t(growsWithDebits ? "balance.debit" : "balance")}</span>
+        <strong>${amount(shownBalance(account.balance, code, ledger), ledger)}</strong></p>
     </div>
     ${account.flags.includes("frozen") ? frozen(freeze) : nothing}
     ${facts([
@@ -181,7 +185,7 @@ function head({ account, frozen_by: freeze }) {
       [t("held_in"), unlessZero(heldIn)],
       ...textFacts(account),
       [t("ledger"), ledgerName(ledger)],
-      [t("kind"), accountKind(code)],
+      [t("kind"), accountKind(code, ledger)],
       [t("rules"), rules.join(" · ")],
       [t("opened"), dateTime(milliseconds(account.timestamp))],
       authorFact(account),
@@ -197,9 +201,9 @@ function frozen(freeze) {
 }
 
 /** Renders the buttons and date fields that select the statement's period. `choose` gets its first and last day. */
-function periods(from, to, choose) {
-  const now = today();
-  const yesterday = today(-1);
+function periods(ledger, from, to, choose) {
+  const now = today(ledger);
+  const yesterday = today(ledger, -1);
   const endOfLastMonth = addDays(firstOfMonth(now), -1);
   const presets = [
     ["period.all", "", ""],
@@ -224,7 +228,8 @@ function periods(from, to, choose) {
 
 /** Renders the period's opening and closing balance, and the button that saves the statement. */
 function summary({ account, opening, closing }, saving) {
-  const balance = (sum) => (sum === null ? "–" : amount(shownBalance(sum, account.code), account.ledger));
+  const { code, ledger } = account;
+  const balance = (sum) => (sum === null ? "–" : amount(shownBalance(sum, code, ledger), ledger));
   const label = t(saving.isBusy ? "reading" : "save_csv");
   return html`<div class="summary">
       ${facts([
@@ -242,7 +247,7 @@ function table({ account, rows }) {
   const { ledger } = account;
   const days = [];
   for (const row of rows) {
-    const name = day(row.transfer.timestamp);
+    const name = day(row.transfer.timestamp, ledger);
     if (days.at(-1)?.name !== name) days.push({ name, rows: [] });
     days.at(-1).rows.push(row);
   }
@@ -286,7 +291,7 @@ function movement(account, { transfer, balance_after: balance }) {
     <td class="quiet">${time(transfer.timestamp)}</td>
     <td>${description(account.id, transfer)}</td>
     ${amountCell(account, transfer)}
-    <td class="number">${money(shownBalance(balance, account.code), transfer.ledger)}</td>
+    <td class="number">${money(shownBalance(balance, account.code, account.ledger), transfer.ledger)}</td>
   </tr>`;
 }
 

@@ -32,7 +32,7 @@ export function accountsPage(page) {
     ${value.accounts.length ? accountsTable(value.accounts) : html`<p class="quiet">${t("accounts.none")}</p>`}
     ${value.next_after ? html`<p class="actions">${moreButton(value)}</p>` : nothing}`;
   return () => html`
-    <h1>${t("accounts")}${code ? `: ${accountKind(code)}` : ""}</h1>
+    <h1>${t("accounts")}${code ? `: ${accountKind(code, ledger)}` : ""}</h1>
     ${ledgerChoice(page, ledger, (chosen) => page.go(address("/accounts", { ledger: chosen })))}
     ${shown(list, view)}`;
 }
@@ -40,13 +40,14 @@ export function accountsPage(page) {
 export function accountsTable(accounts) {
   const row = (account) => {
     const { id, ledger, code, reference, memo } = account;
-    // The link of an account without a name shows the reference already.
-    const referenceBelow = accountName(id) ? reference : "";
+    // The link shows the reference already, unless the account has a label.
+    const hasLabel = ![undefined, reference].includes(accountName(id));
+    const referenceBelow = hasLabel ? reference : "";
     return html`<tr>
       <td>${accountLink(id, reference)}${badges(account)}${texts({ reference: referenceBelow, memo })}</td>
-      <td><a href=${address("/accounts", { ledger, code })}>${accountKind(code)}</a></td>
+      <td><a href=${address("/accounts", { ledger, code })}>${accountKind(code, ledger)}</a></td>
       <td class="wide">${ledgerName(ledger)}</td>
-      <td class="number">${amount(shownBalance(account.balance, code), ledger)}</td>
+      <td class="number">${amount(shownBalance(account.balance, code, ledger), ledger)}</td>
     </tr>`;
   };
   return html`<table class="accounts">

@@ -2,7 +2,7 @@
 
 import { html, nothing, render } from "./lit-html.js";
 import { call, hasToken, setToken } from "./api.js";
-import { language, setLanguage, setNames, t } from "./format.js";
+import { addAccountNames, clearAccountNames, language, setLanguage, setLedgers, t } from "./format.js";
 import { problemText, rich } from "./parts.js";
 import { beginSignIn, finishSignIn, isBackFromProvider, signOut } from "./sign-in.js";
 import { accountPage } from "./account.js";
@@ -71,6 +71,8 @@ function open() {
   const found = allowed.find((page) => page.path.test(path)) ?? fallback;
 
   const { signal } = pageLifetime;
+  clearAccountNames();
+  refreshLedgers(signal);
   const context = {
     parameter: found.path.exec(path)?.[1] ?? "",
     query: new URLSearchParams(location.search),
@@ -95,6 +97,16 @@ function open() {
   update();
 }
 
+/** Reads the declarations again, so that a change shows without a reload, which would end the session. */
+async function refreshLedgers(signal) {
+  try {
+    setLedgers(await call("ledgers", { signal }));
+    update();
+  } catch {
+    // The known declarations remain in use. The page's own calls report the problem.
+  }
+}
+
 /** Navigates to an address. With `replace` it redirects: the address takes the current one's place in the history. */
 function go(address, { replace = false } = {}) {
   if (replace) {
@@ -112,7 +124,9 @@ function go(address, { replace = false } = {}) {
 /** Makes a page's call. If the token is no longer valid, shows the sign-in page. */
 async function callInSession(path, options) {
   try {
-    return await call(path, options);
+    const response = await call(path, options);
+    addAccountNames(response.account_names ?? {});
+    return response;
   } catch (failure) {
     if (failure.kind === "sign_in" && session) await askToSignIn({ key: "sign_in.expired" });
     throw failure;
@@ -238,7 +252,7 @@ async function openSession() {
   problem = undefined;
   try {
     session = await call("session");
-    setNames(session.names);
+    setLedgers(session.ledgers);
     open();
   } catch (failure) {
     if (failure.kind === "sign_in") {

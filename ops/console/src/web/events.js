@@ -2,7 +2,6 @@
 
 import { html, nothing } from "./lit-html.js";
 import {
-  accountsNamed,
   controlOf,
   decimals,
   isRefund,
@@ -41,7 +40,7 @@ export function eventsPage(page) {
       return;
     }
     try {
-      const read = await page.call(`events?${queryString(filters, cursor)}`);
+      const read = await page.call(`events?${await queryString(page, filters, cursor)}`);
       problem = undefined;
       // The user may have paused during the call.
       if (!isRunning) return;
@@ -97,15 +96,15 @@ export function eventsPage(page) {
     ${skipped ? html`<p class="note">${t("events.skipped")}</p>` : nothing}
     ${rows.length ? table(rows) : nothing}
     ${isRunning && !rows.length && !problem ? html`<p class="quiet" role="status">${t("events.none")}</p>` : nothing}
-    <p class="quiet">${zones()}</p>`;
+    <p class="quiet">${zones(filters.ledger)}</p>`;
 }
 
 /**
  * Returns the query string for the form's filters. The form has an account's id or name, and an amount as the pages
  * show it. Throws an error for the user if either isn't understood.
  */
-function queryString(filters, cursor) {
-  const account = filters.account && (parseId(filters.account) ?? accountsNamed(filters.account)[0]);
+async function queryString(page, filters, cursor) {
+  const account = filters.account && (parseId(filters.account) ?? (await idOfName(page, filters)));
   if (account === undefined) throw new Error(t("events.bad_account", { text: filters.account }));
   const amount = filters.amount && parseAmount(filters.amount, filters.ledger);
   if (amount === null) {
@@ -117,6 +116,12 @@ function queryString(filters, cursor) {
     .filter(([, value]) => value !== "")
     .map(([name, value]) => `${name}=${value}`)
     .join("&");
+}
+
+/** Returns the id of the first account with the filter's name or label, in the filter's ledger if it has one. */
+async function idOfName(page, { account: name, ledger }) {
+  const accounts = await page.call(`named?name=${encodeURIComponent(name)}`);
+  return accounts.find((account) => !ledger || account.ledger === Number(ledger))?.id;
 }
 
 function table(rows) {

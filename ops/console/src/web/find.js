@@ -3,18 +3,8 @@
 import { html, nothing } from "./lit-html.js";
 import { accountsTable } from "./accounts.js";
 import { booking, chainsOf, chainTotal, shares } from "./flows.js";
-import { accountsNamed, dateTime, milliseconds, movesMoney, parseId, t } from "./format.js";
-import {
-  accountLink,
-  address,
-  facts,
-  idFacts,
-  reading,
-  rich,
-  shown,
-  transactionAddress,
-  transferLink,
-} from "./parts.js";
+import { dateTime, milliseconds, movesMoney, parseId, t } from "./format.js";
+import { address, facts, idFacts, reading, rich, shown, transactionAddress, transferLink } from "./parts.js";
 import { transactionsTable } from "./transaction.js";
 
 /** Starts the search for the text in the page's address, and returns the function that renders the page. */
@@ -30,21 +20,19 @@ export function findPage(page) {
       page.call(`references?reference=${encodeURIComponent(text)}${ledgerParameter}`),
     ]);
 
-    const accounts = mergeMatches(byId.account, byReference.accounts);
+    const accounts = distinct([byId.account, ...byReference.named, ...byReference.accounts]);
     // A transfer whose id happens to be an order's number is not part of that order, so it is listed apart.
     const { transactions, transfers } = byReference;
     const isApart = byId.transfer && !transfers.some((transfer) => transfer.id === id);
     const transferById = isApart ? { ...byId.transfer, refused: byId.refused } : undefined;
-    const named = id ? [] : accountsNamed(text).filter((other) => !accounts.some((account) => account.id === other));
     const pages = [
       ...transactions.map((transaction) => transactionAddress(transaction.ledger, transaction.transaction_id)),
-      ...named.map((accountId) => `/accounts/${accountId}`),
       ...accounts.map((account) => `/accounts/${account.id}`),
-      ...mergeMatches(transferById, transfers).map((transfer) => `/transfers/${transfer.id}`),
+      ...distinct([transferById, ...transfers]).map((transfer) => `/transfers/${transfer.id}`),
     ];
     // A single match is opened at once.
     if (pages.length === 1) page.go(pages[0], { replace: true });
-    return { ...byReference, id, accounts, transferById, named, count: pages.length };
+    return { ...byReference, id, accounts, transferById, count: pages.length };
   });
   if (text) found.load();
   const searchIn = (chosen) => page.go(address(`/find/${encodeURIComponent(text)}`, { ledger: chosen }));
@@ -53,22 +41,19 @@ export function findPage(page) {
     ${text ? html`<p class="quiet text">${text}</p>${shown(found, view)}` : html`<p>${t("find.how")}</p>`}`;
 }
 
-/** Returns the record that was found by id, if any, followed by the other records that were found by reference. */
-function mergeMatches(byId, byReference) {
-  if (!byId) return byReference;
-  return [byId, ...byReference.filter((other) => other.id !== byId.id)];
+/** Returns the records in their order, without repeated ids and without the missing results of lookups. */
+function distinct(records) {
+  return [...new Map(records.filter(Boolean).map((record) => [record.id, record])).values()];
 }
 
-/** Renders the matches, or the possible reasons for having none. `named` has the ids of accounts found by name. */
+/** Renders the matches, or the possible reasons for having none. */
 function result(found) {
-  const { id, transactions, accounts, transfers, transferById, named, count } = found;
+  const { id, transactions, accounts, transfers, transferById, count } = found;
   const reasons = ["exact", "missing", "refused", "hidden"].map((why) => html`<li>${rich(t(`find.${why}`))}</li>`);
   return html`
     ${count ? nothing : html`${id ? facts(idFacts(id)) : nothing}<ul class="reasons">${reasons}</ul>`}
     ${transactions.length ? transactionsTable(transactions) : nothing}
-    ${accounts.length || named.length ? html`<h2>${t("accounts")}</h2>` : nothing}
-    ${named.length ? html`<ul>${named.map((each) => html`<li>${accountLink(each)}</li>`)}</ul>` : nothing}
-    ${accounts.length ? accountsTable(accounts) : nothing}
+    ${accounts.length ? html`<h2>${t("accounts")}</h2>${accountsTable(accounts)}` : nothing}
     ${transferById ? transferWithId(transferById) : nothing}
     ${transfers.length ? transfersWithReference(transfers, found.is_cut) : nothing}
     ${found.is_cut ? html`<p class="note">${t("find.cut")}</p>` : nothing}

@@ -126,7 +126,7 @@ export function booking({ title, when, total, transfers, currentId }) {
   const hasOneText = transfers.every(({ reference, memo }) => reference === first.reference && memo === first.memo);
   const row = (transfer) => {
     // A leg's step says already whether it is a refund.
-    const kind = transfer.leg ? transferKind(transfer.code) : purpose(transfer);
+    const kind = transfer.leg ? transferKind(transfer) : purpose(transfer);
     const isCurrent = transfer.id === currentId;
     // A split is a part of what the sources pay, so it is set apart from their rows.
     const isSplit = transfer.leg?.role === "split";

@@ -2,7 +2,7 @@
  * Words, numbers and times as people read them.
  *
  * Money is text and BigInt throughout: a JavaScript number would round it. Times are those of the reader's zone, days
- * those of the books' zone.
+ * those of their ledger's zone.
  */
 
 import en from "./en.js";
@@ -11,11 +11,21 @@ import ko from "./ko.js";
 const LANGUAGES = { en, ko };
 const LANGUAGE_STORAGE_KEY = "jangbu.language";
 
-/** The content of the names file, which is set when the session starts. */
-let names = { time_zone: "", debit_side_codes: [], ledgers: {}, account_codes: {}, transfer_codes: {}, accounts: {} };
+/** The declared ledgers that the user may see, by number. */
+let ledgers = {};
+/** The labels or names of the accounts in the shown page's responses, by id. */
+const accountNames = new Map();
 
-export function setNames(read) {
-  names = read;
+export function setLedgers(read) {
+  ledgers = read;
+}
+
+export function addAccountNames(names) {
+  for (const [id, name] of Object.entries(names)) accountNames.set(id, name);
+}
+
+export function clearAccountNames() {
+  accountNames.clear();
 }
 
 // --- language
@@ -69,21 +79,15 @@ export function shortId(id) {
 }
 
 export function accountName(id) {
-  return names.accounts[id];
+  return accountNames.get(id);
 }
 
-/** Returns the ids of the accounts whose names contain this text, ignoring case. */
-export function accountsNamed(text) {
-  const wanted = text.trim().toLowerCase();
-  return wanted ? Object.keys(names.accounts).filter((id) => names.accounts[id].toLowerCase().includes(wanted)) : [];
+export function accountKind(code, ledger) {
+  return ledgers[ledger]?.account_kinds[code] ?? t("code", { code });
 }
 
-export function accountKind(code) {
-  return names.account_codes[code] ?? t("code", { code });
-}
-
-export function transferKind(code) {
-  return names.transfer_codes[code] ?? t("code", { code });
+export function transferKind({ code, ledger }) {
+  return ledgers[ledger]?.transfer_kinds[code] ?? t("code", { code });
 }
 
 /** Returns the flag by which a transfer freezes, unfreezes, sets a limit or closes a period, or else undefined. */
@@ -113,42 +117,42 @@ export function purpose(transfer) {
     return t("control.closing_period", { until: dateTime(milliseconds(transfer.closed_until)) });
   }
   if (control) return t(`control.${control}`, { limit: money(transfer.limit ?? "0", transfer.ledger) });
-  const kind = transferKind(transfer.code);
+  const kind = transferKind(transfer);
   return isRefund(transfer) ? `${t("refund")}: ${kind}` : kind;
 }
 
 // --- numbers
 
 /** Returns whether accounts of this code grow with debits, as assets do. */
-export function isDebitSide(code) {
-  return names.debit_side_codes.includes(code);
+export function isDebitSide(code, ledger) {
+  return ledgers[ledger]?.debit_side_codes.includes(code) ?? false;
 }
 
 /** Returns a balance (credits less debits) as it is shown: negated if accounts of this code grow with debits. */
-export function shownBalance(balance, code) {
-  return balance !== null && isDebitSide(code) ? String(-BigInt(balance)) : balance;
+export function shownBalance(balance, code, ledger) {
+  return balance !== null && isDebitSide(code, ledger) ? String(-BigInt(balance)) : balance;
 }
 
 /** Returns whether a transfer lowers the balance that is shown for one of its accounts. */
 export function isOutgoing(account, transfer) {
   const isDebited = transfer.debit_account_id === account.id;
-  return isDebitSide(account.code) ? !isDebited : isDebited;
+  return isDebitSide(account.code, account.ledger) ? !isDebited : isDebited;
 }
 
 export function namedLedgers() {
-  return Object.keys(names.ledgers);
+  return Object.keys(ledgers);
 }
 
 export function ledgerName(ledger) {
-  return names.ledgers[ledger]?.name || t("ledger_number", { ledger });
+  return ledgers[ledger]?.name || t("ledger_number", { ledger });
 }
 
 export function currency(ledger) {
-  return names.ledgers[ledger]?.currency ?? "";
+  return ledgers[ledger]?.currency ?? "";
 }
 
 export function decimals(ledger) {
-  return names.ledgers[ledger]?.decimals ?? 0;
+  return ledgers[ledger]?.decimals ?? 0;
 }
 
 /** Formats an amount of the ledger's smallest unit as a decimal number without thousands separators: `-12.50`. */
@@ -202,13 +206,16 @@ const DAY_MS = 86_400_000;
 
 const readerZone = Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC";
 
-function booksZone() {
-  return names.time_zone || "UTC";
+/** Returns a ledger's time zone. For all ledgers (0 or none), returns the zone that the declared ones share, or UTC. */
+function booksZone(ledger) {
+  const chosen = Number(ledger) ? [ledgers[ledger]] : Object.values(ledgers);
+  const distinct = [...new Set(chosen.map((declared) => declared?.time_zone || "UTC"))];
+  return distinct.length === 1 ? distinct[0] : "UTC";
 }
 
 /** Returns the sentence that says in which time zones days and times are shown. */
-export function zones() {
-  const days = booksZone();
+export function zones(ledger) {
+  const days = booksZone(ledger);
   const times = readerZone;
   return days === times ? t("zone_one", { days }) : t("zones_two", { days, times });
 }
@@ -244,15 +251,15 @@ export function shortTime(timestamp) {
   return format(readerZone, options).format(milliseconds(timestamp));
 }
 
-export function day(timestamp) {
+export function day(timestamp, ledger) {
   const options = { year: "numeric", month: "long", day: "numeric", weekday: "short" };
-  return format(booksZone(), options).format(milliseconds(timestamp));
+  return format(booksZone(ledger), options).format(milliseconds(timestamp));
 }
 
-/** Returns the date and the time of day in the books' zone: `["2026-12-24", "14:03:22"]`. */
-export function bookTime(ms) {
+/** Returns the date and the time of day in the ledger's zone: `["2026-12-24", "14:03:22"]`. */
+export function bookTime(ms, ledger) {
   const parts = new Intl.DateTimeFormat("en", {
-    timeZone: booksZone(),
+    timeZone: booksZone(ledger),
     year: "numeric",
     month: "2-digit",
     day: "2-digit",
@@ -262,11 +269,11 @@ export function bookTime(ms) {
   return [`${part("year")}-${part("month")}-${part("day")}`, `${part("hour")}:${part("minute")}:${part("second")}`];
 }
 
-/** Returns the timestamp, in nanoseconds, at which the day `days` after `date` begins in the books' zone. */
-export function dayBegins(date, days = 0) {
+/** Returns the timestamp, in nanoseconds, at which the day `days` after `date` begins in the ledger's zone. */
+export function dayBegins(date, ledger, days = 0) {
   const [year, month, dayOfMonth] = date.split("-").map(Number);
   const utcMidnight = Date.UTC(year, month - 1, dayOfMonth + days);
-  const zoneOffsetAt = (ms) => Date.parse(`${bookTime(ms).join("T")}Z`) - ms;
+  const zoneOffsetAt = (ms) => Date.parse(`${bookTime(ms, ledger).join("T")}Z`) - ms;
 
   // When the clocks change, midnight may be skipped or come twice. So midnight is computed with the offsets of the day
   // before and of the day after, and the day begins at the earliest candidate at which the clocks show its date.
@@ -275,9 +282,9 @@ export function dayBegins(date, days = 0) {
   return BigInt(Math.min(...withinDay)) * 1_000_000n;
 }
 
-/** Returns the date `days` after today in the books' zone: `2026-12-24`. */
-export function today(days = 0) {
-  return addDays(bookTime(Date.now())[0], days);
+/** Returns the date `days` after today in the ledger's zone: `2026-12-24`. */
+export function today(ledger, days = 0) {
+  return addDays(bookTime(Date.now(), ledger)[0], days);
 }
 
 export function firstOfMonth(date) {

@@ -98,7 +98,7 @@ export function parties(transfer) {
   return html`${debitLink(transfer)} → ${creditLink(transfer)}`;
 }
 
-/** Renders a reference with a label. Any writer chooses references, so they must not look like configured names. */
+/** Renders a reference with a label. Any writer chooses references, so they must not look like declared names. */
 export function referenceAsName(reference) {
   return html`<bdi class="reference" data-label=${t("reference.short")}>${reference}</bdi>`;
 }
@@ -137,7 +137,7 @@ export function address(path, parameters) {
 }
 
 /**
- * Returns the ledger in the page's address. The default is the first ledger with a name, because a viewer may not be
+ * Returns the ledger in the page's address. The default is the first declared ledger, because a viewer may not be
  * allowed to read all ledgers.
  */
 export function chosenLedger(page) {

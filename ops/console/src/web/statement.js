@@ -59,14 +59,14 @@ const COLUMNS = [
 export function sheet({ account, rows, opening, closing }, from, to) {
   const { ledger, code } = account;
   const balance = (sum) => ({
-    balance: sum === null ? "" : numberCell(plainAmount(shownBalance(sum, code), ledger)),
+    balance: sum === null ? "" : numberCell(plainAmount(shownBalance(sum, code, ledger), ledger)),
     currency: textCell(currency(ledger)),
   });
   const movement = ({ transfer, balance_after: after }) => {
     const isDebited = transfer.debit_account_id === account.id;
     const other = isDebited ? transfer.credit_account_id : transfer.debit_account_id;
     const otherReference = isDebited ? transfer.credit_account_reference : transfer.debit_account_reference;
-    const [date, time] = bookTime(milliseconds(transfer.timestamp));
+    const [date, time] = bookTime(milliseconds(transfer.timestamp), ledger);
     return {
       date,
       time,

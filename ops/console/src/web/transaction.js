@@ -95,7 +95,7 @@ function refused(transaction) {
 /** Renders when a step was refused, the account's value without and with the step, and the limit. */
 function breach({ ledger, refusal, accountCode }) {
   const key = BREACH_MESSAGES[refusal.cause];
-  const isNegated = isDebitSide(accountCode) && key in NEGATED_MESSAGES;
+  const isNegated = isDebitSide(accountCode, ledger) && key in NEGATED_MESSAGES;
   const shownAmount = (number) => amount(isNegated ? -BigInt(number) : number, ledger);
   return messageParts(isNegated ? NEGATED_MESSAGES[key] : key, {
     when: dateTime(milliseconds(refusal.timestamp)),

@@ -108,7 +108,7 @@ function view(details) {
     ${facts([
       [t("time"), dateTime(milliseconds(transfer.timestamp))],
       [t("effective_time"), transfer.effective_at ? dateTime(milliseconds(transfer.effective_at)) : ""],
-      [t("kind"), transferKind(transfer.code)],
+      [t("kind"), transferKind(transfer)],
       [t("ledger"), ledgerName(ledger)],
       authorFact(details),
       [t("csv.party"), isControl ? creditLink(transfer) : ""],
@@ -284,7 +284,7 @@ function balancesTable(transfer, sides, columns) {
   const [debitSide, creditSide] = sides;
   const style = (column) => (column.isHeld ? "number wide" : "number");
   const cell = (side, column) => {
-    const sum = column.isHeld ? side[column.field] : shownBalance(side[column.field], side.code);
+    const sum = column.isHeld ? side[column.field] : shownBalance(side[column.field], side.code, transfer.ledger);
     return html`<td class=${style(column)}>${sum === null ? "–" : money(sum, transfer.ledger)}</td>`;
   };
   const row = (key, link, side) => html`<tr>

@@ -23,15 +23,15 @@ import { address, ALL_LEDGERS, chosenLedger, ignoredDates, ledgerChoice, reading
 /** Returns the function that renders the page. The day defaults to yesterday, and only the button starts the sum. */
 export function trialBalancePage(page) {
   const ledger = chosenLedger(page);
-  const date = validDate(page.query.get("day")) || today(-1);
+  const date = validDate(page.query.get("day")) || today(ledger, -1);
   // A past day is summed at its last nanosecond. Without `at`, the server sums the current balances.
-  const at = date < today() ? String(dayBegins(date, 1) - 1n) : "";
+  const at = date < today(ledger) ? String(dayBegins(date, ledger, 1) - 1n) : "";
   const sums = reading(page, () => page.call(address("trial-balance", { ledger, at })));
   const choose = (chosen) => page.go(address("/trial-balance", { ledger, day: date, ...chosen }));
   const presets = [
-    ["period.today", today()],
-    ["period.yesterday", today(-1)],
-    ["period.last_month", addDays(firstOfMonth(today()), -1)],
+    ["period.today", today(ledger)],
+    ["period.yesterday", today(ledger, -1)],
+    ["period.last_month", addDays(firstOfMonth(today(ledger)), -1)],
   ];
   const presetButton = ([key, preset]) =>
     html`<button aria-pressed=${preset === date} @click=${() => choose({ day: preset })}>${t(key)}</button>`;
@@ -43,7 +43,7 @@ export function trialBalancePage(page) {
     <div class="periods">
       ${presets.map(presetButton)}
       <label>${t("csv.date")}
-        <input type="date" .value=${date} max=${today()}
+        <input type="date" .value=${date} max=${today(ledger)}
           @change=${(event) => choose({ day: event.target.value })}></label>
     </div>
     <p class="actions">
@@ -51,7 +51,7 @@ export function trialBalancePage(page) {
         @click=${() => sums.load()}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
     </p>
     ${sums.value || sums.problem ? shown(sums, (value) => view(value, ledger, Boolean(at))) : nothing}
-    <p class="quiet">${zones()}</p>`;
+    <p class="quiet">${zones(ledger)}</p>`;
 }
 
 /** Returns the sentence that says whether the figures can still change. */
@@ -65,7 +65,7 @@ function view({ at, codes, ledgers, is_closed: isClosed }, ledger, isPast) {
   return html`
     <div class="verdict ${isBalanced ? "well" : "bad"}" role="status">
       <h2>${t(isBalanced ? "trial.well" : "trial.wrong")}</h2>
-      <p>${isPast ? t("trial.at", { day: day(at) }) : t("as_of", { time: dateTime(milliseconds(at)) })}</p>
+      <p>${isPast ? t("trial.at", { day: day(at, ledger) }) : t("as_of", { time: dateTime(milliseconds(at)) })}</p>
     </div>
     <p>${t("trial.effective")}</p>
     <p><strong>${finality(ledger, isClosed)}</strong></p>
@@ -99,7 +99,7 @@ function table(total, kinds) {
       ${balanceCell(debit)}${balanceCell(credit)}
     </tr>`;
   };
-  const link = ({ code }) => html`<a href=${address("/accounts", { ledger, code })}>${accountKind(code)}</a>`;
+  const link = ({ code }) => html`<a href=${address("/accounts", { ledger, code })}>${accountKind(code, ledger)}</a>`;
   return html`<h2>${ledgerName(ledger)} <span class="unit">${currency(ledger)}</span></h2>
     <table class="trial">
       <thead><tr>

@@ -104,6 +104,10 @@
 {{- end }}
 {{- end }}
 
+{{- if .Values.console.names }}
+{{- fail "console.names was removed, because ledgers are now declared in the cluster: save its text to a file, convert it with `jangbu ledger from-names FILE`, and remove the value" }}
+{{- end }}
+
 {{- with .Values.console.signIn }}
 {{- if or .provider .clientId .redirectUrl .secret .scopes }}
 {{- $provider := get $.Values.oidc .provider | default dict }}

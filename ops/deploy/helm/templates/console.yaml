@@ -7,13 +7,6 @@
 {{- $tlsSecret := .Values.console.tlsSecret }}
 {{- $signIn := .Values.console.signIn }}
 {{- $provider := get .Values.oidc $signIn.provider | default dict }}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "jangbu.metadata" (list . "console") | nindent 2 }}
-data:
-  names.toml: {{ toJson .Values.console.names }}
----
 # The console has no credential of its own: it passes on the token of each browser.
 apiVersion: apps/v1
 kind: Deployment
@@ -23,8 +16,7 @@ spec:
   {{- include "jangbu.singleton" (list . "console") | nindent 2 }}
   template:
     metadata:
-      {{- $annotations := dict "checksum/names" (sha256sum .Values.console.names) }}
-      {{- include "jangbu.podMetadata" (list . "console" $annotations) | nindent 6 }}
+      {{- include "jangbu.podMetadata" (list . "console" dict) | nindent 6 }}
     spec:
       {{- include "jangbu.pod" . | nindent 6 }}
       {{- include "jangbu.placement" (list . "console") | indent 6 }}
@@ -35,7 +27,6 @@ spec:
           command:
             - jangbu
             - console
-            - --names=/etc/jangbu/names.toml
             {{- if $provider }}
             - {{ printf "--oidc-issuer=%s" $provider.issuer | quote }}
             - {{ printf "--oidc-client-id=%s" $signIn.clientId | quote }}
@@ -65,7 +56,6 @@ spec:
           {{- end }}
           {{- include "jangbu.env" (list . "console" (include "jangbu.console.env" .)) | indent 10 }}
           volumeMounts:
-            - { name: names, mountPath: /etc/jangbu, readOnly: true }
             - { name: ca, mountPath: /etc/jangbu-ca, readOnly: true }
             {{- if $tlsSecret }}
             - { name: tls, mountPath: /etc/console, readOnly: true }
@@ -77,8 +67,6 @@ spec:
             - { name: oidc-ca, mountPath: /etc/oidc-ca, readOnly: true }
             {{- end }}
       volumes:
-        - name: names
-          configMap: { name: {{ include "jangbu.baseName" . }}-console }
         - name: ca
           configMap: { name: {{ include "jangbu.baseName" . }}-ca }
         {{- if $tlsSecret }}

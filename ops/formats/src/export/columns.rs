@@ -5,6 +5,9 @@
 use std::{borrow::Cow, ops::Deref};
 
 use jangbu_ledger::{Account, AccountFlags, Amount, Author, Leg, Text, Transfer, TransferFlags, TransferId};
+use jangbu_program::charts::name_of;
+
+use super::names::Names;
 
 /// A row of a table.
 pub trait Row: Clone + Send + Sync + 'static {
@@ -12,10 +15,13 @@ pub trait Row: Clone + Send + Sync + 'static {
     const COLUMNS: &'static [Column<Self>];
     /// The text columns follow the numeric `COLUMNS`.
     const TEXT_COLUMNS: &'static [TextColumn<Self>];
+    /// The columns of names come last.
+    const NAME_COLUMNS: &'static [NameColumn<Self>] = &[];
 
     fn column_names() -> Vec<&'static str> {
         let texts = Self::TEXT_COLUMNS.iter().map(|column| column.name);
-        Self::COLUMNS.iter().map(|column| column.name).chain(texts).collect()
+        let names = Self::NAME_COLUMNS.iter().map(|column| column.name);
+        Self::COLUMNS.iter().map(|column| column.name).chain(texts).chain(names).collect()
     }
 
     /// Returns whether the row's amount is written as a negative number. Its column returns the absolute value.
@@ -42,6 +48,12 @@ impl<R> Column<R> {
 pub struct TextColumn<R: 'static> {
     pub name: &'static str,
     pub get: fn(&R) -> Cow<'_, str>,
+}
+
+/// The name of a record's ledger, kind or account. It is written as text, and is empty if there is no such name.
+pub struct NameColumn<R: 'static> {
+    pub name: &'static str,
+    pub get: for<'a> fn(&'a R, &'a Names) -> &'a str,
 }
 
 /// The type of a numeric column, which decides how each file format writes it.
@@ -110,6 +122,12 @@ impl Row for Account {
         TextColumn { name: "memo", get: |row| row.text.memo().into() },
         TextColumn { name: "author", get: |row| row.author.as_str().into() },
     ];
+
+    const NAME_COLUMNS: &'static [NameColumn<Account>] = &[
+        NameColumn { name: "ledger_name", get: |row, names| names.ledger(row.ledger) },
+        NameColumn { name: "kind", get: |row, names| names.account_kind(row.ledger, row.code) },
+        NameColumn { name: "name", get: |row, _| name_of(row).unwrap_or_default() },
+    ];
 }
 
 /// A row of the table of transfers. It dereferences to its transfer, which has all other columns.
@@ -168,6 +186,13 @@ impl Row for TransferRow {
             },
         },
         TextColumn { name: "author", get: |row| row.author.as_str().into() },
+    ];
+
+    const NAME_COLUMNS: &'static [NameColumn<TransferRow>] = &[
+        NameColumn { name: "ledger_name", get: |row, names| names.ledger(row.ledger) },
+        NameColumn { name: "kind", get: |row, names| names.transfer_kind(row.ledger, row.code) },
+        NameColumn { name: "debit_account_name", get: |row, names| names.account(row.debit_account_id) },
+        NameColumn { name: "credit_account_name", get: |row, names| names.account(row.credit_account_id) },
     ];
 }
 

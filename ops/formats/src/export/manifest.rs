@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use jangbu_ledger::{Account, Sum, Totals, Transfer};
+use jangbu_proto::jangbu::v1::Declaration;
 use serde::Serialize;
 
 use super::{
@@ -48,6 +49,26 @@ pub struct Manifest {
     #[serde(flatten)]
     pub sums: Sums,
     pub files: Vec<Written>,
+    /// The ledgers that were declared at `log_index`.
+    pub declarations: Vec<DeclaredLedger>,
+}
+
+/// What is needed to read a declared ledger's amounts and times, which the tables have in minor units and in UTC.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct DeclaredLedger {
+    pub ledger: u32,
+    pub name: String,
+    pub currency: String,
+    pub decimals: u32,
+    /// The IANA time zone of the ledger's days. It is empty if the declaration has none.
+    pub time_zone: String,
+}
+
+impl From<&Declaration> for DeclaredLedger {
+    fn from(declaration: &Declaration) -> DeclaredLedger {
+        let Declaration { number, name, currency, decimals, time_zone, .. } = declaration.clone();
+        DeclaredLedger { ledger: number, name, currency, decimals, time_zone }
+    }
 }
 
 /// Counts and sums over the rows of the tables.

@@ -5,7 +5,7 @@
 use jangbu_ledger::{Text, Transfer};
 use jangbu_program::posting::{Posting, SignedAmount};
 
-use super::columns::{Column, Kind, Row, TextColumn, leg_text};
+use super::columns::{Column, Kind, NameColumn, Row, TextColumn, leg_text};
 
 /// A posting that owns its text, so that a writer can buffer it.
 #[derive(Clone)]
@@ -51,6 +51,13 @@ impl Row for PostingRow {
         TextColumn { name: "step", get: |row| leg_text(&row.text, |leg| leg.step.name()) },
         TextColumn { name: "item", get: |row| leg_text(&row.text, |leg| leg.item.as_str()) },
         TextColumn { name: "role", get: |row| leg_text(&row.text, |leg| leg.role.name()) },
+    ];
+
+    const NAME_COLUMNS: &'static [NameColumn<PostingRow>] = &[
+        NameColumn { name: "ledger_name", get: |row, names| names.ledger(row.posting.ledger) },
+        NameColumn { name: "kind", get: |row, names| names.transfer_kind(row.posting.ledger, row.posting.code) },
+        NameColumn { name: "account_name", get: |row, names| names.account(row.posting.account_id) },
+        NameColumn { name: "counter_account_name", get: |row, names| names.account(row.posting.counter_account_id) },
     ];
 
     fn has_negative_amount(&self) -> bool {

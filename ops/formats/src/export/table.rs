@@ -12,12 +12,13 @@ use std::{
     fs::File,
     io::{self, BufWriter, Write},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use aws_lc_rs::digest::{Context, SHA256};
 use serde::Serialize;
 
-use super::columns::Row;
+use super::{columns::Row, names::Names};
 use crate::{
     failure::{Failure, IoContext as _},
     text,
@@ -46,11 +47,11 @@ impl Format {
         format!("{}.{}", R::TABLE, self.name())
     }
 
-    pub fn create<R: Row>(self, directory: &Path) -> Result<Box<dyn Sink<R>>, Failure> {
+    pub fn create<R: Row>(self, directory: &Path, names: &Arc<Names>) -> Result<Box<dyn Sink<R>>, Failure> {
         let output = Output::create(directory.join(self.file_of::<R>()))?;
         Ok(match self {
-            Format::Csv => Box::new(csv::Writer::new::<R>(output)?),
-            Format::Parquet => Box::new(parquet::Writer::new(output)?),
+            Format::Csv => Box::new(csv::Writer::new::<R>(output, names.clone())?),
+            Format::Parquet => Box::new(parquet::Writer::new(output, names.clone())?),
         })
     }
 }
@@ -139,7 +140,7 @@ mod tests {
     }
 
     fn write<R: Row>(format: Format, directory: &Path, rows: &[R]) -> Result<PathBuf, Failure> {
-        let mut sink = format.create::<R>(directory)?;
+        let mut sink = format.create::<R>(directory, &Arc::default())?;
         rows.iter().try_for_each(|row| sink.push(row))?;
         let written = sink.finish()?;
         assert_eq!(written.rows_count, rows.len() as u64);
@@ -182,7 +183,10 @@ mod tests {
         }
     }
 
+    /// Checks the lines of rows that have no names. `expected` omits the empty cells of the names.
     fn assert_lines_in_both_formats<R: Row>(rows: &[R], expected: &[&str]) {
+        let no_names = ",".repeat(R::NAME_COLUMNS.len());
+        let expected = Vec::from_iter(expected.iter().map(|line| format!("{line}{no_names}")));
         for format in Format::ALL {
             assert_eq!(lines(format, rows).unwrap(), expected, "{format:?}");
         }

@@ -120,6 +120,8 @@ pub enum Scale {
     All(u32),
     /// The places of each ledger. The rows of any other ledger are invalid.
     ByLedger(BTreeMap<u32, u32>),
+    /// The decimals of each declared ledger. The rows of any other ledger are invalid.
+    Declared(BTreeMap<u32, u32>),
 }
 
 impl Scale {
@@ -130,7 +132,7 @@ impl Scale {
     pub fn of(&self, ledger: u32) -> Option<u32> {
         match self {
             Scale::All(places) => Some(*places),
-            Scale::ByLedger(places) => places.get(&ledger).copied(),
+            Scale::ByLedger(places) | Scale::Declared(places) => places.get(&ledger).copied(),
         }
     }
 }
@@ -146,6 +148,8 @@ impl fmt::Display for Scale {
         match self {
             Scale::All(places) => write!(f, "{places}"),
             Scale::ByLedger(places) => write!(f, "{places:?}"),
+            // A migration's fingerprint includes this text, which must not change when another ledger is declared.
+            Scale::Declared(_) => f.write_str("declared"),
         }
     }
 }
@@ -236,8 +240,8 @@ fn read_without_notation(plain: &str, notation: Notation, scale: u32) -> Result<
     }
     let finer = text::decimal(plain, places)?;
     Err(format!(
-        "`{plain}` has more than {scale} decimal places: it is {finer} with --scale {places}, but {amount} with \
-         --amount-format \"{notation}\""
+        "`{plain}` has more than {scale} decimal places: it is {finer} with --in-currency if its ledger has {places} \
+         decimals, but {amount} with --amount-format \"{notation}\""
     ))
 }
 
@@ -277,7 +281,7 @@ mod tests {
             }
         }
         let zeros = read("100.00", None, 0).unwrap_err();
-        assert!(zeros.contains("10000 with --scale 2, but 100 with --amount-format \"1,234.56\""), "{zeros}");
+        assert!(zeros.contains("10000 with --in-currency if its ledger has 2 decimals, but 100 with"), "{zeros}");
     }
 
     #[test]

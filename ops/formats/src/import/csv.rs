@@ -67,6 +67,10 @@ pub struct CsvOptions {
     pub date_order: date::Order,
     /// The time zone of the timestamps that have no offset from UTC.
     pub time_zone: Option<TimeZone>,
+    /// The time zones of the declared ledgers, by number. They apply to a file if `time_zone` is `None`.
+    pub declared_time_zones: BTreeMap<u32, TimeZone>,
+    /// The decimals of the declared ledgers, by number, with which a nonzero scale must agree.
+    pub declared_decimals: BTreeMap<u32, u32>,
     /// Pairs of the direction column's name and a value that marks a row as moving from the credit to the debit
     /// account.
     pub reverse_if: Vec<(String, String)>,

@@ -24,6 +24,9 @@ const END_NS: i128 = 9_214_646_400 * SECOND_NS;
 /// another unit, or a compact time such as yyyyMMddHHmmssSSS.
 const INTEGER_NS_MIN: i128 = 10_i128.pow(18);
 const OUT_OF_RANGE: &str = "is outside the years 1970 to 2261";
+/// The end of the error for a file's time that can be read only with a time zone.
+pub(super) const FILE_WITHOUT_ZONE: &str =
+    "has no UTC offset: specify the time zone with --time-zone, or declare it for the ledger";
 
 /// The order of year, month and day in a date. A date such as `2026-12-24` is accepted under every order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,7 +103,7 @@ fn instant(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) ->
         }
     })?;
     let without_zone = match origin {
-        Origin::File => "has no UTC offset: specify the time zone with --time-zone",
+        Origin::File => FILE_WITHOUT_ZONE,
         Origin::Query => "has no UTC offset: add AT TIME ZONE 'ZONE' to the column",
     };
     let Some(rest) = rest else { return start_of_day(day, zone.ok_or(without_zone)?) };
@@ -247,7 +250,7 @@ mod tests {
             assert!(in_seoul(written, order).is_err(), "{written}");
         }
         let local = read("2026-12-24", Order::Ymd, None, Origin::File);
-        assert_eq!(local, Err("`2026-12-24` has no UTC offset: specify the time zone with --time-zone".into()));
+        assert_eq!(local, Err(format!("`2026-12-24` {FILE_WITHOUT_ZONE}")));
     }
 
     fn in_zone(written: &str, zone: &str) -> Result<String, String> {

@@ -30,6 +30,7 @@ use super::{
         CsvOptions, Table,
         row::{BalancesAfter, ParsedAccount, ParsedTransfer, Row, repeated_id},
     },
+    date,
     problem::NO_LINE,
 };
 pub use super::{
@@ -76,6 +77,8 @@ pub struct Extract {
     pub transfer_fields: BTreeSet<&'static str>,
     /// The names of the columns in the table of transfers that aren't read.
     pub unused_columns: Vec<String>,
+    /// The ledgers that the rows of both tables name, including the invalid rows.
+    pub source_ledgers: BTreeSet<u32>,
     scale: Scale,
     /// The ledger of the first row that names each account.
     account_ledgers: HashMap<AccountId, u32>,
@@ -200,6 +203,7 @@ impl Extract {
             account_fields: BTreeSet::new(),
             transfer_fields: BTreeSet::new(),
             unused_columns: Vec::new(),
+            source_ledgers: BTreeSet::new(),
             scale: reading.scale.clone(),
             account_ledgers: HashMap::new(),
             file: tempfile::tempfile().during(temporary_file_failed)?,
@@ -239,6 +243,11 @@ impl Extract {
 
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Returns whether a file's row is invalid because the time zone isn't known.
+    pub fn is_missing_time_zone(&self) -> bool {
+        self.problems.iter().any(|problem| problem.reason.ends_with(date::FILE_WITHOUT_ZONE))
     }
 
     /// Reads a transfer from the temporary file. The oldest has index 0.
@@ -286,6 +295,7 @@ impl Extract {
     fn read_accounts(&mut self, source: impl io::Read, table: Table) -> Result<(), Failure> {
         let mut lines: HashMap<AccountId, u64> = HashMap::new();
         let summary = table.each_row(source, |row| {
+            self.source_ledgers.extend(row.ledger());
             let ParsedAccount { account, balance, debits_pending } = row.account()?;
             self.note_account(account.id, account.ledger, row.key())?;
             self.note_if_not_normalized(row);
@@ -319,6 +329,7 @@ impl Extract {
         let mut written: io::Result<()> = Ok(());
         let mut journals = Journals::default();
         let summary = table.each_row(source, |row| {
+            self.source_ledgers.extend(row.ledger());
             let parsed = match row.transfer() {
                 Ok(parsed) => parsed,
                 Err(reason) => {

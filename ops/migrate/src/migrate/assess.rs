@@ -30,8 +30,8 @@ use crate::{
 
 Reports rows that are invalid, have a duplicate id, are in the future, would be refused or don't match their
 recorded balance. Also reports unbalanced journals, and accounts whose recorded balance isn't the sum of their
-rows. Exits with code 3 if it finds any of these problems. No cluster is required. If you specify one, the
-command also checks whether the original dates can be kept in that cluster.")]
+rows. Exits with code 3 if it finds any of these problems. No cluster is required, except for `in_currency`. If
+you specify one, the command also checks the scale, and whether the original dates can be kept in that cluster.")]
 pub struct Arguments {
     /// The migration file.
     config: PathBuf,
@@ -40,7 +40,14 @@ pub struct Arguments {
 impl Arguments {
     /// Plans the source's import and prints the report. Fails if a row has a problem or a balance differs.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let migration = Migration::read(&self.config)?;
+        let mut migration = Migration::read(&self.config)?;
+        let client =
+            if global.has_cluster()? { Some(global.client()?.with_retry_timeout(global.timeout)) } else { None };
+        if let Some(client) = &client
+            && let Err(failure) = migration.read_declarations(client).await
+        {
+            output::note(format!("warning: failed to apply the cluster's declarations: {failure}"));
+        }
         let (extract, _) = migration.read_all().await?;
         if let Some(problem) = &extract.header_problem {
             return Err(Failure::usage(format!("{}: {problem}", self.config.display())));
@@ -59,8 +66,6 @@ impl Arguments {
             report.warnings.extend(warning_of_encoding(&source).await?);
         }
 
-        let client =
-            if global.has_cluster()? { Some(global.client()?.with_retry_timeout(global.timeout)) } else { None };
         let target = client.as_ref().map(|client| Target { client });
         match plan.keep_dates(&extract, target).await {
             Err(failure) if failure.kind == Kind::Conflict => {

@@ -95,7 +95,10 @@ struct Reconciled {
 impl Arguments {
     /// Reconciles both sides and creates the write block, unless it exists already. Prints the result.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let migration = Migration::read(&self.config)?;
+        let mut migration = Migration::read(&self.config)?;
+        if !self.dry_run {
+            migration.read_declarations(&global.client()?).await?;
+        }
         let mut poller = SourcePoller::connect(&migration).await?;
         let creation = Creation::of(&poller.source, &migration, self.pause_max).await?;
         for change in [Change::Account, Change::Transfer] {

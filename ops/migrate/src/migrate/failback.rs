@@ -101,8 +101,8 @@ struct Applied {
 impl Arguments {
     /// Applies the ledger's changes until the write block is gone. With `--finish`, catches up and drops the block.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let migration = Migration::read(&self.config)?;
-        let postgres = migration.postgres()?;
+        let mut migration = Migration::read(&self.config)?;
+        migration.postgres()?;
         if self.dry_run {
             let statements =
                 migration.failback.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
@@ -114,6 +114,8 @@ impl Arguments {
 
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let accepted = Accepted::read(self.accept.as_deref())?;
+        persist(async || migration.read_declarations(&client).await).await?;
+        let postgres = migration.postgres()?;
         let target = Target { client: &client };
         let mut has_seen_write_block = false;
         let caught_up = persist(async || {

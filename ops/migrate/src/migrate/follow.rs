@@ -106,8 +106,15 @@ struct Status {
 impl Arguments {
     /// Copies files once. Follows a database until the cutover, or for one pass with `--once`.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let migration = Migration::read(&self.config)?;
+        let mut migration = Migration::read(&self.config)?;
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        // The first call to the cluster isn't retried for long, so that wrong endpoints are reported soon.
+        let impatient = client.with_retry_timeout(Duration::ZERO);
+        if self.once || matches!(migration.source, Source::Files { .. }) {
+            migration.read_declarations(&impatient).await?;
+        } else {
+            persist(async || migration.read_declarations(&impatient).await).await?;
+        }
         let mut loader = Loader {
             target: Target { client: &client },
             keeps_dates: !self.reset_timestamps,

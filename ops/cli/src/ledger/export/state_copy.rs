@@ -5,7 +5,7 @@
 //!
 //! Not here: reading the copy (`raft-store/src/export_reader.rs`).
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use indicatif::ProgressBar;
 use jangbu_cluster::connection::GlobalOptions;
@@ -14,6 +14,7 @@ use jangbu_program::{
     failure::{Failure, Kind},
     progress,
 };
+use jangbu_proto::chart::Charts;
 use jangbu_raft_store::{
     export_reader::ExportReader,
     restore::{RestoreError, Restoring},
@@ -30,6 +31,7 @@ const NODE_ID: u64 = u64::MAX >> 1;
 /// A copied state. Its directory is locked until this is dropped.
 pub struct StateCopy {
     pub contents: ExportReader,
+    pub charts: Arc<Charts>,
     pub cluster_id: String,
     _state: Restoring,
 }
@@ -51,14 +53,19 @@ pub async fn of_cluster(global: &GlobalOptions, work: &Path, rate: u32) -> Resul
     }
     bar.finish_and_clear();
     state.install().await.map_err(failed)?;
-    Ok(StateCopy { contents: state.export_reader(), cluster_id: source.status.cluster_id, _state: state })
+    Ok(StateCopy {
+        contents: state.export_reader(),
+        charts: state.charts(),
+        cluster_id: source.status.cluster_id,
+        _state: state,
+    })
 }
 
 /// Restores the state from a backup.
 pub async fn of_backup(repository: &Repository, moment: Moment, work: &Path) -> Result<StateCopy, Failure> {
     let cluster_id = repository.cluster_id().to_owned();
     let state = restore::restore_state(repository, moment, work, NODE_ID).await?;
-    Ok(StateCopy { contents: state.export_reader(), cluster_id, _state: state })
+    Ok(StateCopy { contents: state.export_reader(), charts: state.charts(), cluster_id, _state: state })
 }
 
 async fn copy_file(

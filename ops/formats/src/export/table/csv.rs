@@ -1,26 +1,30 @@
 //! Writes exported tables as CSV: a header line, numbers in decimal, flags by name joined by `|`,
 //! times as RFC 3339 in UTC, text as `text::csv_cell` escapes it.
 
-use std::{fmt::Write as _, io::Write as _};
+use std::{fmt::Write as _, io::Write as _, sync::Arc};
 
 use jangbu_program::time_zone;
 
 use super::{Output, Sink, Written};
 use crate::{
-    export::columns::{Kind, Row},
+    export::{
+        columns::{Kind, Row},
+        names::Names,
+    },
     failure::Failure,
     text,
 };
 
 pub struct Writer {
     output: Output,
+    names: Arc<Names>,
     line: String,
     rows_count: u64,
 }
 
 impl Writer {
-    pub fn new<R: Row>(output: Output) -> Result<Writer, Failure> {
-        let mut writer = Writer { output, line: String::new(), rows_count: 0 };
+    pub fn new<R: Row>(output: Output, names: Arc<Names>) -> Result<Writer, Failure> {
+        let mut writer = Writer { output, names, line: String::new(), rows_count: 0 };
         writer.line = R::column_names().join(",");
         writer.write_line()?;
         Ok(writer)
@@ -36,7 +40,7 @@ impl Writer {
 }
 
 impl<R: Row> Sink<R> for Writer {
-    /// Writes a row as one line: its numeric columns, and then its texts.
+    /// Writes a row as one line: its numeric columns, its texts, and then its names.
     fn push(&mut self, row: &R) -> Result<(), Failure> {
         for (index, column) in R::COLUMNS.iter().enumerate() {
             if index > 0 {
@@ -57,6 +61,10 @@ impl<R: Row> Sink<R> for Writer {
         for column in R::TEXT_COLUMNS {
             self.line.push(',');
             self.line.push_str(&text::csv_cell(&(column.get)(row)));
+        }
+        for column in R::NAME_COLUMNS {
+            self.line.push(',');
+            self.line.push_str(&text::csv_cell((column.get)(row, &self.names)));
         }
         self.rows_count += 1;
         self.write_line()

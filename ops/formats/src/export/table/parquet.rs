@@ -32,7 +32,10 @@ use parquet::{
 
 use super::{Output, Sink, Written};
 use crate::{
-    export::columns::{Column, Kind, Row},
+    export::{
+        columns::{Column, Kind, Row},
+        names::Names,
+    },
     failure::Failure,
 };
 
@@ -56,13 +59,15 @@ fn schema<R: Row>() -> Result<Arc<Type>, ParquetError> {
         };
         format!("required {physical} {}{logical};", column.name)
     };
-    let texts = R::TEXT_COLUMNS.iter().map(|column| format!("optional binary {} (STRING);", column.name));
+    let texts = R::column_names().into_iter().skip(R::COLUMNS.len());
+    let texts = texts.map(|name| format!("optional binary {name} (STRING);"));
     let columns: Vec<String> = R::COLUMNS.iter().map(column).chain(texts).collect();
     parse_message_type(&format!("message {} {{ {} }}", R::TABLE, columns.join(" "))).map(Arc::new)
 }
 
 pub struct Writer<R: Row> {
     file: SerializedFileWriter<Output>,
+    names: Arc<Names>,
     /// The rows that are buffered for the next row group.
     group: Vec<R>,
     /// The number of rows in the row groups that have been written.
@@ -70,19 +75,19 @@ pub struct Writer<R: Row> {
 }
 
 impl<R: Row> Writer<R> {
-    pub fn new(output: Output) -> Result<Writer<R>, Failure> {
+    pub fn new(output: Output, names: Arc<Names>) -> Result<Writer<R>, Failure> {
         let properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
             .set_created_by(format!("jangbu {}", env!("CARGO_PKG_VERSION")))
             .build();
         let file = schema::<R>().and_then(|schema| SerializedFileWriter::new(output, schema, Arc::new(properties)));
         let file = file.map_err(|error| Failure::general(format!("{}: {error}", R::TABLE)))?;
-        Ok(Writer { file, group: Vec::with_capacity(ROWS_PER_GROUP), rows_count: 0 })
+        Ok(Writer { file, names, group: Vec::with_capacity(ROWS_PER_GROUP), rows_count: 0 })
     }
 
     /// Writes the buffered rows as one row group, and clears the buffer.
     fn write_group(&mut self) -> Result<(), Failure> {
-        let written = write_row_group(&mut self.file, &self.group);
+        let written = write_row_group(&mut self.file, &self.group, &self.names);
         written.map_err(|error| self.file.inner().failed(error))?;
         self.rows_count += self.group.len() as u64;
         self.group.clear();
@@ -120,26 +125,35 @@ impl<R: Row> Sink<R> for Writer<R> {
     }
 }
 
-fn write_row_group<R: Row>(file: &mut SerializedFileWriter<Output>, rows: &[R]) -> Result<(), ParquetError> {
+fn write_row_group<R: Row>(
+    file: &mut SerializedFileWriter<Output>,
+    rows: &[R],
+    names: &Names,
+) -> Result<(), ParquetError> {
     let mut group = file.next_row_group()?;
-    for column_index in 0..R::COLUMNS.len() + R::TEXT_COLUMNS.len() {
+    for column_index in 0..R::column_names().len() {
         let mut writer = group.next_column()?.ok_or_else(|| ParquetError::General("a column is missing".into()))?;
-        write_column(&mut writer, column_index, rows)?;
+        write_column(&mut writer, column_index, rows, names)?;
         writer.close()?;
     }
     group.close()?;
     Ok(())
 }
 
-/// Writes one column of all `rows`. `column_index` counts the numeric columns first, and then the text columns.
+/// Writes one column of all `rows`. `column_index` counts the numeric columns, then the texts, and then the names.
 fn write_column<R: Row>(
     writer: &mut SerializedColumnWriter<'_>,
     column_index: usize,
     rows: &[R],
+    names: &Names,
 ) -> Result<(), ParquetError> {
     let Some(column) = R::COLUMNS.get(column_index) else {
-        let text_of = R::TEXT_COLUMNS[column_index - R::COLUMNS.len()].get;
-        return write_texts(writer, rows.iter().map(text_of));
+        let text_index = column_index - R::COLUMNS.len();
+        if let Some(column) = R::TEXT_COLUMNS.get(text_index) {
+            return write_texts(writer, rows.iter().map(column.get));
+        }
+        let name_of = R::NAME_COLUMNS[text_index - R::TEXT_COLUMNS.len()].get;
+        return write_texts(writer, rows.iter().map(|row| Cow::Borrowed(name_of(row, names))));
     };
     let numbers = rows.iter().map(column.get);
     match column.kind {

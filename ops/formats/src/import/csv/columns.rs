@@ -186,7 +186,7 @@ impl Search<'_> {
         let unused = self.unused_columns();
         // An export's transfers also have the columns of legs. No leg loses them here, as the rules refuse a leg's id.
         // An export's column `author` is left out too, because the cluster records the importer.
-        let is_exported = self.table.record == Record::Transfer && self.header == TransferRow::column_names();
+        let is_exported = self.table.record == Record::Transfer && is_exported_header(self.header);
         if self.is_made_for_import()
             && !is_exported
             && let Some(misspelt) = unused.first()
@@ -306,4 +306,24 @@ fn find_column(header: &[String], name: &str) -> Result<Option<usize>, String> {
 
 fn quoted(names: &[impl AsRef<str>]) -> String {
     names.iter().map(|name| format!("`{}`", name.as_ref())).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns whether a header is that of an export's transfers. Older exports don't have the columns of names.
+fn is_exported_header(header: &[String]) -> bool {
+    let columns = TransferRow::column_names();
+    let without_names = &columns[..columns.len() - TransferRow::NAME_COLUMNS.len()];
+    header == columns.as_slice() || header == without_names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_export_is_recognized_with_and_without_its_names() {
+        let header = Vec::from_iter(TransferRow::column_names().into_iter().map(String::from));
+        let author_index = header.iter().position(|name| name == "author").unwrap();
+        assert!(is_exported_header(&header) && is_exported_header(&header[..=author_index]));
+        assert!(!is_exported_header(&header[..author_index]));
+    }
 }

@@ -80,6 +80,11 @@ impl Row<'_> {
         if self.columns.id_from.is_empty() { self.text(Field::Id) } else { "" }
     }
 
+    /// Returns the row's ledger, if that cell is valid.
+    pub(crate) fn ledger(&self) -> Option<u32> {
+        self.not_zero(Field::Ledger).ok()
+    }
+
     /// Returns the journal entry that the row is a line of.
     pub(crate) fn journal(&self) -> Option<&str> {
         let journal = self.text(Field::Journal);
@@ -194,7 +199,13 @@ impl Row<'_> {
 
     fn time(&self, field: Field) -> Result<Option<u64>, String> {
         let Table { reading, origin, .. } = self.table;
-        self.parsed(field, |text| date::read(text, reading.date_order, reading.time_zone.as_ref(), origin))
+        let declared_zone = || match origin {
+            Origin::File => reading.declared_time_zones.get(&self.ledger()?),
+            // A `timestamp` column often holds UTC, whatever the ledger's zone is, so a query must state the zone.
+            Origin::Query => None,
+        };
+        let zone = reading.time_zone.as_ref().or_else(declared_zone);
+        self.parsed(field, |text| date::read(text, reading.date_order, zone, origin))
     }
 
     /// Parses the fields that share their storage in a transfer's record.
