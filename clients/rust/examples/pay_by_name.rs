@@ -11,11 +11,7 @@ use jangbu_client::{
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    top_up_and_order(&Client::from_env()?).await
-}
-
-pub(crate) async fn top_up_and_order(client: &Client) -> Result<(), Error> {
-    let eur = client.ledger("eur");
+    let eur = Client::from_env()?.ledger("eur");
     eur.pay("top-up-1", [Item::new("", 5_000).from("bank").to("wallet:alice")]).await?;
 
     let fee = Split::share("fees", 10, 100).kind("fee");

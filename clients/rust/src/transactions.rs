@@ -15,7 +15,7 @@ use jangbu_ledger::{
     Condition, Item, Name, RefundItem, Selection, Step, StepKind, StepRefusal, StepResult, StepStatus, Text,
     Transaction, TransactionLookup, TransactionState,
 };
-use jangbu_proto::{Malformed, explain_result};
+use jangbu_proto::{Malformed, explain_result, explain_with_name};
 
 pub(crate) use self::group::check_group;
 pub use self::{group::GroupError, steps::Steps};
@@ -276,13 +276,12 @@ impl StepError {
 
     /// Returns the error's message, in which the account that caused a refusal has this name.
     pub(crate) fn describe(&self, account_name: Option<&str>) -> String {
-        let message = self.to_string();
-        if let StepError::Refused { refusal: Some(refusal), .. } = self
-            && let (Some(id), Some(name)) = (refusal.account_id, account_name)
-        {
-            return message.replacen(&format!("account {id}"), &format!("account {name}"), 1);
+        match (self, account_name) {
+            (StepError::Refused { status, refusal: Some(refusal), .. }, Some(name)) => {
+                explain_with_name(*status, refusal, name)
+            }
+            _ => self.to_string(),
         }
-        message
     }
 
     fn refusal_in(result: &StepResult) -> StepError {

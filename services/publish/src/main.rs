@@ -9,6 +9,7 @@
 //!
 //! Not here: the order of the events, and what a consumer must do (`publisher.rs`).
 
+mod event_names;
 mod exec;
 mod metrics;
 mod nats;
@@ -36,7 +37,7 @@ Examples:
   jangbu-publish webhook https://erp.example/hook --secret-file secret --cursor-file cursor --from start
   jangbu-publish nats tls://nats1:4222 --stream EVENTS --subject jangbu --ledger 410 --from start
   jangbu-publish exec --cursor-file cursor --from start -- kcat -P -b kafka1:9092 -t events -p 0 -X enable.idempotence=true
-  jangbu-publish postgres postgres://publisher@db1/reports --names names.toml
+  jangbu-publish postgres postgres://publisher@db1/reports
   jangbu-publish postgres postgres://auditor@db1/reports --verify
 
 If the sink or the cluster is unavailable, the publisher retries indefinitely.";

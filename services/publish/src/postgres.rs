@@ -9,6 +9,7 @@
 
 mod books;
 mod database;
+mod declarations;
 mod rows;
 mod verify;
 mod writer;
@@ -18,10 +19,10 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 use jangbu_client::Cursor;
 use jangbu_program::{
-    Failure, interruption::interruptible, metrics::MetricsListener, names::Names, postgres::Servers, text,
+    Failure, charts::NAMES_FILE_REMOVED, interruption::interruptible, metrics::MetricsListener, postgres::Servers, text,
 };
 
-use self::database::Schema;
+use self::{database::Schema, declarations::Rescale};
 use crate::source::Source;
 
 #[derive(Args)]
@@ -36,12 +37,14 @@ pub(crate) struct Options {
     /// too.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     ledger: Option<u32>,
-    /// The console's names file. It replaces the names, currencies and time zone in the copy. With --verify, they are
-    /// compared instead.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, hide = true)]
     names: Option<PathBuf>,
-    /// Create the copy even if logical replication may send its tables to a subscriber. A subscriber that doesn't have
-    /// those tables stops replicating.
+    /// Apply a ledger's declared decimals although the copy has other decimals, such as 978=2. This changes the
+    /// ledger's amounts in all reports.
+    #[arg(long = "rescale", value_name = "LEDGER=DECIMALS", conflicts_with = "verify")]
+    rescales: Vec<Rescale>,
+    /// Create or migrate the copy even if logical replication may send its tables to a subscriber. A subscriber that
+    /// doesn't have those tables stops replicating.
     #[arg(long)]
     allow_subscribers: bool,
     /// Timeout for one transaction. When it expires, the session is terminated and the transaction is retried in a new
@@ -69,13 +72,15 @@ pub(crate) struct Options {
 
 /// Writes or verifies the copy. A signal ends either at once, because the database rolls back an unfinished write.
 pub(crate) async fn run(source: Source, options: Options) -> Result<(), Failure> {
+    if options.names.is_some() {
+        return Err(Failure::usage(NAMES_FILE_REMOVED));
+    }
     let servers = Servers::parse(&options.url)
         .map_err(|advice| Failure::usage("the database URL or TLS settings are invalid").advise(advice))?;
-    let names = options.names.as_deref().map(Names::read).transpose()?;
     if options.verify {
-        return interruptible(verify::run(source.client, &servers, names, &options)).await?;
+        return interruptible(verify::run(source.client, &servers, &options)).await?;
     }
-    match interruptible(writer::run(source, servers, names, &options)).await.flatten() {
+    match interruptible(writer::run(source, servers, &options)).await.flatten() {
         // Without `--once`, a signal is the normal way to end.
         Err(failure) if failure.kind.is_signal() && !options.once => Ok(()),
         ended => ended,

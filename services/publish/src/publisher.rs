@@ -29,12 +29,14 @@ use jangbu_client::{
     ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventStream, EventsStart,
 };
 use jangbu_program::{
-    Failure, backoff::Backoff, connection, failure::Kind, interruption::interruptible, metrics::MetricsListener,
+    Failure, backoff::Backoff, charts, connection, failure::Kind, interruption::interruptible, metrics::MetricsListener,
 };
+use jangbu_proto::chart::Charts;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::{
+    event_names,
     metrics::Metrics,
     position::{Position, Stored},
     sink::{Message, Sent, Sink, SinkError},
@@ -105,6 +107,7 @@ pub(crate) async fn run<S: Sink>(sink: S, source: Source, options: Options) -> R
         sink,
         retries: Retries::new(&source, options.once, &metrics),
         client: source.client,
+        charts: Charts::default(),
         position: Position::after(Cursor::START, options.ledger()),
         saved: None,
         sink_backoff: metrics.backoff("sink"),
@@ -136,6 +139,8 @@ struct Saved {
 struct Publisher<S> {
     sink: S,
     client: Client,
+    /// The declarations that were read last.
+    charts: Charts,
     options: Options,
     /// The sink has acknowledged every event up to here.
     position: Position,
@@ -301,7 +306,10 @@ impl<S: Sink> Publisher<S> {
     /// Sends `events` in batches, and advances the position after each batch that the sink acknowledges. Stops early if
     /// the sink turns out to be at another position.
     async fn send(&mut self, events: &[ChangeEvent]) -> Result<Sent, Failure> {
-        let messages = Message::from_events(self.position.previous, self.position.ledger, events);
+        if !events.iter().all(|event| event_names::are_known(event, &self.charts)) {
+            self.charts = self.retries.read(async || charts::read(&self.client).await).await??;
+        }
+        let messages = Message::from_events(self.position.previous, self.position.ledger, events, &self.charts);
         let mut sent_count = 0;
         while sent_count < messages.len() {
             if sent_count > 0 {

@@ -5,10 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangbu_client::{ChangeEvent, Cursor};
 use jangbu_program::Failure;
-use jangbu_proto::json::ChangeEventView;
+use jangbu_proto::{chart::Charts, json::ChangeEventView};
 use serde::Serialize;
 
-use crate::position::{Position, Stored};
+use crate::{
+    event_names,
+    position::{Position, Stored},
+};
 
 /// A destination of events, with the place where its position is stored. Each call ends within a time limit.
 pub(crate) trait Sink {
@@ -73,11 +76,16 @@ struct MessageView {
 impl Message {
     /// Returns the messages of `events`. Each message names the event before it, and the first message names
     /// `previous`.
-    pub(crate) fn from_events(mut previous: Cursor, ledger_filter: u32, events: &[ChangeEvent]) -> Vec<Message> {
+    pub(crate) fn from_events(
+        mut previous: Cursor,
+        ledger_filter: u32,
+        events: &[ChangeEvent],
+        charts: &Charts,
+    ) -> Vec<Message> {
         let mut messages = Vec::with_capacity(events.len());
         for event in events {
             let view =
-                MessageView { event: ChangeEventView::from(event), previous: previous.to_string(), ledger_filter };
+                MessageView { event: event_names::view(event, charts), previous: previous.to_string(), ledger_filter };
             let json = serde_json::to_vec(&view).expect("a view has only strings as keys");
             messages.push(Message { cursor: event.cursor(), continues: event.continues, json: json.into() });
             previous = event.cursor();

@@ -23,6 +23,30 @@ STEPS_PER_REQUEST_MAX = 127
 CLEARING_BALANCE = f"SELECT coalesce(sum(amount), 0) FROM postings WHERE account_id = '{CLEARING}'"
 
 
+def declaration(name: str = "shop", number: int = LEDGER, decimals: int = 2, time_zone: str = "") -> str:
+    """Returns a declaration that describes the shop's numeric accounts, and adds named ones."""
+    zone = f'time_zone = "{time_zone}"' if time_zone else ""
+    return f"""
+        name = "{name}"
+        number = {number}
+        currency = "USD"
+        decimals = {decimals}
+        {zone}
+        transfers.fee.code = 5
+        transfers.top_up.label = "Top-up"
+        accounts.cash = {{ type = "asset", code = 1 }}
+        accounts.bank = {{ type = "asset" }}
+        accounts.wallet = {{ type = "liability", key = "text", label = "Wallet" }}
+        labels.{MERCHANT} = "O'Hara 가게 of {name}"
+    """
+
+
+def top_up(ledger_name: str, **fields: str) -> dict[str, object]:
+    """Returns a payment of 12.50 between two named accounts."""
+    items = [dict(name="top_up", amount="1250", sources=[dict(account_id="bank")], to="wallet:alice")]
+    return dict(ledger_name=ledger_name, transaction_id="top-up", step="pay", items=items) | fields
+
+
 def account(id, **fields):
     return dict(id=str(id), ledger=LEDGER, code=1) | fields
 

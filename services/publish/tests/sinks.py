@@ -43,6 +43,11 @@ class Publishing(World):
             **environment,
         )
 
+    def declare(self, declaration: str, *options: str) -> None:
+        """Applies the declaration of a ledger, which is in TOML."""
+        (self.directory / "ledger.toml").write_text(declaration, "utf-8")
+        self.jangbu("ledger", "apply", "ledger.toml", *options)
+
     def events(self, ledger=None):
         events = map(json.loads, self.jangbu("events").splitlines())
         return [event for event in events if ledger in (None, event["transfer"]["ledger"])]

@@ -18,14 +18,6 @@ AMOUNT_MAX = 2**128 - 1
 PAGE_RECORDS_MAX = 8189
 SUMS = ("debits_posted", "credits_posted", "debits_pending", "credits_pending")
 VERIFIED_VIEWS = ("postings", "balances")
-NAMES = f"""
-time_zone = "America/New_York"
-debit_side_codes = [1]
-ledgers.{LEDGER} = {{ name = "Shop", currency = "USD", decimals = 2 }}
-account_codes.1 = "cash"
-transfer_codes.5 = "fee"
-accounts.{MERCHANT} = "O'Hara 가게"
-"""
 
 
 def nanoseconds(time):
@@ -331,16 +323,16 @@ class Contents(Case):
         self.assert_rows("SELECT extract(epoch FROM expires_at - booked_at)::bigint FROM open_holds", str(2**32 - 1))
         self.assert_balances_are_the_ledgers()
 
-    def test_days_are_those_of_the_names_file_up_to_their_last_nanosecond(self):
+    def test_days_are_those_of_the_declaration_up_to_their_last_nanosecond(self):
         books = self.books = self.enterContext(Books())
-        (books.directory / "names.toml").write_text(NAMES)
         midnight = nanoseconds("2020-12-01T00:00:00-05:00")
         # The accounts have the earliest possible timestamps.
         books.create("accounts", [account(id, flags=["imported"], timestamp=id) for id in shop.ACCOUNTS])
         books.create("transfers", [transfer(1, 1, "imported", timestamp=str(midnight - 1))])
         books.create("transfers", [transfer(2, 2, "imported", timestamp=str(midnight))])
         books.create("steps", [order(1, effective_at=str(midnight - 1))])
-        books.copy("--names", "names.toml")
+        books.declare(shop.declaration(time_zone="America/New_York"))
+        books.copy()
 
         self.assert_rows(
             "SELECT DISTINCT effective_at AT TIME ZONE 'UTC', effective_at_ns FROM postings ORDER BY 1",
@@ -355,31 +347,13 @@ class Contents(Case):
             "SELECT account_code_name, is_debit_side, debits_posted, balance FROM trial_balance", "cash,t,203,0"
         )
         merchant = f"SELECT account_name, balance * unit, currency FROM balances WHERE account_id = '{MERCHANT}'"
-        books.copy()  # keeps the names
-        self.assert_rows(merchant, "O'Hara 가게,0.93,USD")
-        books.verify("--names", "names.toml")
+        self.assert_rows(merchant, "O'Hara 가게 of shop,0.93,USD")
+        books.verify()
 
-        (books.directory / "names.toml").write_text("")
-        self.assertIn("time_zone", books.verify("--names", "names.toml", code=3))
-        books.copy("--names", "names.toml")
-        self.assert_rows(merchant, f"{MERCHANT},93,")
+        books.declare(shop.declaration(time_zone="UTC"), "--correct")
+        self.assertIn("time_zone", books.verify(code=3))
+        self.assertIn("time zone has changed", books.copy())
         self.assert_rows(f"SELECT balance FROM daily_balances WHERE {days}", "0", "0", "3", "3")
-
-    def test_a_time_zone_that_postgresql_reads_differently_is_refused(self):
-        books = self.open_shop()
-        names = books.directory / "names.toml"
-        for time_zone in ("CET", "cet", "UTC+9", "KST-9", "localtime", "posixrules", "right/Asia/Seoul"):
-            names.write_text(f'time_zone = "{time_zone}"')
-            self.assertIn("time_zone", books.copy("--names", names, code=2))
-        self.assertEqual(books.count("pg_namespace WHERE nspname = 'jangbu'"), 0)
-        for time_zone in ("UTC", "GMT", "Etc/GMT-9"):
-            names.write_text(f'time_zone = "{time_zone}"')
-            books.copy("--names", names)
-            self.assert_rows("SELECT time_zone FROM settings", time_zone)
-
-        names.write_text('time_zone = "CET"')
-        books.sql("UPDATE settings SET time_zone = 'CET'")
-        self.assertIn("time_zone", books.verify("--names", names, code=2))
 
     def test_an_order_includes_later_postings_without_its_reference(self):
         books = self.open_shop()
@@ -484,22 +458,6 @@ class Schemas(Case):
         books.verify("--ledger", LEDGER, token="shop.token")
         self.assertIn("--ledger", books.copy(code=2))
 
-    def test_a_copy_of_one_ledger_gets_only_the_names_of_its_own_accounts(self):
-        books = self.open_shop()
-        books.create("accounts", [account(71) | {"ledger": 840}])
-        names = books.directory / "names.toml"
-        names.write_text(NAMES + 'ledgers.840.currency = "USD"\naccounts.70 = "later"\naccounts.71 = "foreign"')
-        publisher = books.start("--ledger", LEDGER, "--names", names)
-        self.wait_for_output(publisher, "publishing")
-        books.wait_for_rows("account_names", 1, publisher)
-
-        books.create("accounts", [account(70)])
-        books.create("transfers", [transfer(1, 1, payee="70")])
-        books.wait_for_rows("accounts WHERE id = '70'", 1, publisher)
-        self.assert_rows("SELECT account_id FROM account_names ORDER BY 1", str(MERCHANT), "70")
-        self.assert_rows("SELECT ledger FROM ledgers", str(LEDGER))
-        books.verify("--ledger", LEDGER, "--names", names)
-
     def test_a_copy_of_one_ledger_does_not_ask_for_accounts_with_each_page_of_events(self):
         def queries_count():
             config = tomllib.loads((books.directory / "jangbu-dev/node-1/config.toml").read_text())
@@ -560,15 +518,14 @@ class Publications(Case):
 
     def test_the_copy_works_in_a_publication_that_is_older_or_newer(self):
         books = self.open_shop()
-        (books.directory / "names.toml").write_text(NAMES)
         publisher = books.start()
         self.wait_for_output(publisher, "publishing")
         self.administer(postgres(), books.name, "CREATE PUBLICATION everything FOR ALL TABLES")
         shop.pay_orders(books, [1])
         books.wait_for_rows("transfers", 3, publisher)
 
-        self.assertIn("everything", books.copy("--schema", "later", "--names", "names.toml"))
-        books.verify("--names", "names.toml", schema="later")
+        self.assertIn("everything", books.copy("--schema", "later"))
+        books.verify(schema="later")
 
     def test_a_copy_that_would_stop_a_subscriber_is_created_only_on_request(self):
         books = self.open_shop()

@@ -191,9 +191,8 @@ class Reconciliation(unittest.TestCase):
         transfer = dict(debit_account_id="1", credit_account_id="2", amount="1000", ledger=978, code=1)
         transfer |= dict(reference="sent-twice", flags=["backdated"], effective_at=str(DAY_ENDS["2025-11-03"]))
         books.create("transfers", [transfer | dict(id=id) for id in ("1", "2")])
-        names = 'time_zone = "Europe/Berlin"\nledgers.978 = { currency = "EUR", decimals = 2 }'
-        (books.directory / "names.toml").write_text(names)
-        books.copy("--names", "names.toml")
+        books.declare('name = "eur"\nnumber = 978\ncurrency = "EUR"\ndecimals = 2\ntime_zone = "Europe/Berlin"')
+        books.copy()
 
         rows = [
             "2025-11-10,booked-late,10.00",
@@ -248,10 +247,11 @@ class Views(unittest.TestCase):
         import_history(books)
         for ledger in LEDGERS:
             book_orders(books, ledger)
-        (books.directory / "names.toml").write_text('time_zone = "America/New_York"')
+        books.copy()
+        books.sql("UPDATE settings SET time_zone = 'America/New_York'")
 
         def has_copied_the_expiries():
-            books.copy("--names", "names.toml")
+            books.copy()
             return books.count("expiries") == 2 * len(LEDGERS)
 
         wait_for("the expiries", has_copied_the_expiries)

@@ -54,6 +54,30 @@ class Formats(unittest.TestCase):
                 self.assertEqual(books.sql(rows.format("jangbu")), books.sql(rows.format("current")), view)
             self.assertEqual(books.sql("SELECT format FROM publisher_state"), [str(max(SCHEMAS))])
 
+    def test_the_names_of_an_old_copy_stay_until_its_ledger_is_declared(self) -> None:
+        books = self.create_old_copy(5)
+        books.sql(f"""
+            UPDATE settings SET time_zone = 'Asia/Seoul';
+            INSERT INTO ledgers VALUES ({shop.LEDGER}, 'Old shop', 'KRW', 0);
+            INSERT INTO account_codes VALUES (1, 'till', true);
+            INSERT INTO account_names VALUES ('{shop.MERCHANT}', 'Kim');
+            GRANT SELECT ON ledgers TO reader""")
+        merchant = f"""
+            SELECT ledger_name, time_zone, account_name, account_code_name, balance * unit, currency
+            FROM balances JOIN (SELECT ledger, time_zone FROM ledger_details) AS zones USING (ledger)
+            WHERE account_id = '{shop.MERCHANT}'"""
+        stored = ["Old shop,Asia/Seoul,Kim,till,90,KRW"]
+        books.copy()
+        books.verify()
+        self.assertEqual(books.sql(merchant), stored)
+        self.assertEqual(books.sql("SELECT has_table_privilege('reader', 'account_kinds', 'SELECT')"), ["t"])
+
+        books.declare(shop.declaration(decimals=2))
+        self.assertIn(f"--rescale {shop.LEDGER}=2", books.copy(code=2))
+        self.assertEqual(books.sql(merchant), stored)
+        books.copy("--rescale", f"{shop.LEDGER}=2")
+        self.assertEqual(books.sql(merchant), ["shop,Asia/Seoul,O'Hara 가게 of shop,cash,0.90,USD"])
+
     def test_a_copy_that_is_not_migrated_is_refused_with_instructions(self):
         books = self.create_old_copy(4)
         self.assertIn("without --verify", books.verify(code=2))

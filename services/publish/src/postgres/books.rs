@@ -1,11 +1,11 @@
-//! Reads the events and the accounts that a copy needs, and notices when the cluster has lost what the copy has.
+//! Reads the events, accounts and declarations that a copy needs, and notices when the cluster has lost what it has.
 //!
 //! Accounts have no change events. Their timestamps increase, so they are read in that order. A read fails with
 //! `Kind::Conflict` if the cluster lacks the event or the account after which the read begins.
 
 use jangbu_client::{
-    Account, AccountFlags, AccountId, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EVENTS_MAX,
-    EventStream, EventsStart, QueryFilter, QueryFilterFlags,
+    Account, AccountFlags, AccountId, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, Declaration,
+    EVENTS_MAX, EventStream, EventsStart, QueryFilter, QueryFilterFlags,
 };
 use jangbu_program::{Failure, failure::Kind};
 
@@ -115,6 +115,13 @@ impl Books {
         }
         let filter = QueryFilter { timestamp_max, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
         self.query_accounts(filter).await
+    }
+
+    /// Returns the declarations of the copy's ledgers, in the order of their numbers.
+    pub(super) async fn declarations(&mut self) -> Result<Vec<Declaration>, Failure> {
+        let mut declarations = self.read(async |client| client.ledgers().await).await??;
+        declarations.retain(|declaration| self.ledger == source::ALL_LEDGERS || declaration.number == self.ledger);
+        Ok(declarations)
     }
 
     async fn query_accounts(&mut self, filter: QueryFilter) -> Result<Vec<Account>, Failure> {

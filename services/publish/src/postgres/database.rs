@@ -7,12 +7,12 @@
 
 mod migration;
 
-use std::{fmt, pin::pin, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, fmt, pin::pin, str::FromStr, time::Duration};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::SinkExt as _;
 use jangbu_client::{Account, AccountId, Cursor};
-use jangbu_program::{Failure, failure::Kind, names::Names};
+use jangbu_program::{Failure, failure::Kind};
 use tokio_postgres::{
     Client, SimpleQueryMessage,
     types::{FromSqlOwned, ToSql},
@@ -20,14 +20,14 @@ use tokio_postgres::{
 
 use super::{
     books::AccountCursor,
-    rows::{self, EVENT_TABLES, EncodedRows, Row},
+    rows::{EVENT_TABLES, EncodedRows, Row, Table},
 };
 use crate::source::{ALL_LEDGERS, describe_ledger};
 
 const SCHEMA: &str = include_str!("schema.sql");
 
 /// The version of `schema.sql`, and of the rows in it. A new version needs a migration and a fixture.
-const FORMAT: i32 = 5;
+const FORMAT: i32 = 6;
 
 /// PostgreSQL would cut a longer name.
 const NAME_BYTES_MAX: usize = 63;
@@ -91,6 +91,13 @@ impl State {
         let message = format!("the copy is for {}, not for {}", describe_ledger(self.ledger), describe_ledger(ledger));
         Err(Failure::usage(message).advise("use the same --ledger as before, or a different --schema"))
     }
+}
+
+/// The settings of a ledger in the copy that determine the figures of its reports.
+pub(super) struct StoredLedger {
+    pub(super) decimals: u32,
+    /// The ledger's own time zone. It is empty if the default applies.
+    pub(super) time_zone: String,
 }
 
 /// A session that this publisher has abandoned, and that the server still has.
@@ -173,32 +180,30 @@ impl Database {
         self.value(query, &[&self.schema.0]).await
     }
 
-    /// Refuses a time zone that `AT TIME ZONE` wouldn't read as the IANA zone of that name.
+    /// Returns those time zones that `AT TIME ZONE` wouldn't read as the IANA zone of that name.
     ///
     /// PostgreSQL first looks for an abbreviation, so `CET` has no summer time. It reads an unknown name as a POSIX
     /// rule, so `UTC+9` is west of Greenwich. `localtime` and `posixrules` depend on the server's machine.
-    pub(super) async fn check_time_zone(&self, names: &Names) -> Result<(), Failure> {
-        let time_zone = rows::time_zone(names);
-        let is_abbreviation = r#"SELECT upper($1 COLLATE "C") IN (
-            SELECT abbrev FROM pg_timezone_abbrevs WHERE abbrev NOT IN ('UTC', 'GMT'))"#;
-        if self.value(is_abbreviation, &[&time_zone]).await? {
-            return Err(Failure::usage(format!(
-                "time_zone: PostgreSQL interprets {time_zone} as a fixed offset, without daylight saving time"
-            ))
-            .advise("use a city-based time zone name, such as Europe/Berlin"));
+    pub(super) async fn unusable_time_zones(&self, zones: &[&str]) -> Result<Vec<String>, Failure> {
+        let query = r#"SELECT ARRAY(
+            SELECT zone FROM unnest($1::text[]) AS zone
+            WHERE upper(zone COLLATE "C") IN (SELECT abbrev FROM pg_timezone_abbrevs WHERE abbrev NOT IN ('UTC', 'GMT'))
+                OR upper(zone COLLATE "C") NOT IN (
+                    SELECT upper(name COLLATE "C") FROM pg_timezone_names WHERE name NOT IN ('localtime', 'posixrules')
+                ))"#;
+        self.value(query, &[&zones]).await
+    }
+
+    /// Returns the ledgers that have a currency in the copy, by their numbers.
+    pub(super) async fn stored_ledgers(&self) -> Result<BTreeMap<u32, StoredLedger>, Failure> {
+        let query = "SELECT ledger, decimals::bigint, coalesce(time_zone, '') AS time_zone FROM ledgers";
+        let mut ledgers = BTreeMap::new();
+        for row in self.query(query, &[]).await? {
+            let decimals = unsigned(&row, "decimals")? as u32;
+            let stored = StoredLedger { decimals, time_zone: column(&row, "time_zone")? };
+            ledgers.insert(unsigned(&row, "ledger")? as u32, stored);
         }
-        let is_unknown = r#"SELECT upper($1 COLLATE "C") NOT IN (
-            SELECT upper(name COLLATE "C") FROM pg_timezone_names WHERE name NOT IN ('localtime', 'posixrules'))"#;
-        if self.value(is_unknown, &[&time_zone]).await? {
-            return Err(Failure::usage(format!(
-                "time_zone: PostgreSQL doesn't recognise {time_zone} as an IANA time zone"
-            ))
-            .advise(
-                "use a city-based name from pg_timezone_names, such as Asia/Seoul, or update the server's time \
-                     zone data",
-            ));
-        }
-        Ok(())
+        Ok(ledgers)
     }
 
     /// Returns the format of the copy, or `None` if the schema has no copy.
@@ -251,19 +256,6 @@ impl Database {
         let ids: Vec<String> = accounts.iter().map(|account| account.id.0.to_string()).collect();
         let timestamps: Vec<i64> = accounts.iter().map(|account| account.timestamp.cast_signed()).collect();
         self.query(query, &[&ids, &timestamps]).await?.first().map(account_cursor).transpose()
-    }
-
-    /// Returns the names that belong in the copy. A copy of one ledger names only that ledger, and its own accounts.
-    pub(super) async fn own_names(&self, names: &Names, ledger: u32) -> Result<Names, Failure> {
-        let mut names = names.clone();
-        if ledger != ALL_LEDGERS {
-            let named: Vec<String> = names.accounts.keys().map(u128::to_string).collect();
-            let query = "SELECT ARRAY(SELECT id FROM accounts WHERE id = ANY($1) ORDER BY id)";
-            let copied: Vec<String> = self.value(query, &[&named]).await?;
-            names.accounts.retain(|id, _| copied.binary_search(&id.to_string()).is_ok());
-            names.ledgers.retain(|number, _| *number == ledger);
-        }
-        Ok(names)
     }
 
     /// Runs statements, and returns their rows as PostgreSQL prints them.
@@ -332,8 +324,8 @@ impl Database {
         let slots: Option<String> = self.value(query, &[]).await?;
         let Some(slots) = slots else { return Ok(()) };
         Err(Failure::usage(format!(
-            "the copy wasn't created: its tables would be included in the publication {publications}, which could \
-             stop the subscriber on replication slot {slots}"
+            "the copy wasn't created or migrated: its new tables would be included in the publication \
+             {publications}, which could stop the subscriber on replication slot {slots}"
         ))
         .advise(
             "use a separate database for the copy. Alternatively, start with --allow-subscribers and create the \
@@ -369,12 +361,10 @@ impl Database {
         sink.finish().await.map(drop).map_err(failure)
     }
 
-    pub(super) async fn replace_names(&self, names: &Names, ledger: u32) -> Result<(), Failure> {
-        for rows in rows::of_names(&self.own_names(names, ledger).await?) {
-            self.run(&format!("DELETE FROM {}", rows.table.name)).await?;
-            self.insert(&rows.encode()).await?;
-        }
-        Ok(())
+    /// Deletes the rows of these ledgers from a table.
+    pub(super) async fn delete_ledgers(&self, table: &Table, ledgers: &[u32]) -> Result<(), Failure> {
+        let ledgers: Vec<i64> = ledgers.iter().copied().map(i64::from).collect();
+        self.query(&format!("DELETE FROM {} WHERE ledger = ANY($1)", table.name), &[&ledgers]).await.map(drop)
     }
 
     /// Records that the copy has everything that the cluster had `age` ago.

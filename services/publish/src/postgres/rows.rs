@@ -1,15 +1,13 @@
-//! Turns events, accounts and names into the rows of `schema.sql`. The writer inserts the rows of the tables. The
+//! Turns events and accounts into the rows of `schema.sql`. The writer inserts the rows of the tables. The
 //! verifier expects those rows, and the rows of the views `postings` and `balances`.
 //!
 //! Invariants
 //! * A value is written exactly as PostgreSQL prints it, so that rows can be compared as text.
-//! * The rows of events and of names are in the order of their table's key.
-
-use std::collections::BTreeSet;
+//! * The rows of events are in the order of their table's key.
 
 use bytes::Bytes;
-use jangbu_client::{Account, AccountFlags, AccountId, Balances, ChangeEvent, EventKind, TransferFlags};
-use jangbu_program::{names::Names, posting::Posting, text::timestamp_text};
+use jangbu_client::{Account, AccountFlags, Balances, ChangeEvent, EventKind, TransferFlags};
+use jangbu_program::{charts::name_of, posting::Posting, text::timestamp_text};
 
 /// The text of a value, or `None` for NULL.
 pub(super) type Value = Option<String>;
@@ -44,7 +42,7 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    fn new(table: &'static Table, rows: impl IntoIterator<Item = Row>) -> Rows {
+    pub(super) fn new(table: &'static Table, rows: impl IntoIterator<Item = Row>) -> Rows {
         Rows { table, rows: rows.into_iter().collect() }
     }
 
@@ -224,66 +222,35 @@ fn account(account: &Account) -> Row {
 
 pub(super) const BALANCES: Table = Table {
     name: "balances",
-    columns: "account_id, debits_posted, credits_posted, debits_pending, credits_pending, balance",
+    columns: "account_id, debits_posted, credits_posted, debits_pending, credits_pending, balance, unique_name",
     key: &[KeyType::Text],
 };
 
-pub(super) fn balance(id: AccountId, balances: &Balances) -> Row {
+pub(super) fn balance(account: &Account, balances: &Balances) -> Row {
     let debits = balances.debits_posted.0;
     let credits = balances.credits_posted.0;
     let sign = if credits < debits { "-" } else { "" };
     vec![
-        value(id.0),
+        value(account.id.0),
         value(debits),
         value(credits),
         value(balances.debits_pending.0),
         value(balances.credits_pending.0),
         Some(format!("{sign}{}", credits.abs_diff(debits))),
+        name_of(account).and_then(value),
     ]
 }
 
-const SETTINGS: Table = Table { name: "settings", columns: "time_zone", key: &[] };
-const LEDGERS: Table = Table { name: "ledgers", columns: "ledger, name, currency, decimals", key: &[KeyType::Integer] };
-const ACCOUNT_CODES: Table =
-    Table { name: "account_codes", columns: "code, name, is_debit_side", key: &[KeyType::Integer] };
-const TRANSFER_CODES: Table = Table { name: "transfer_codes", columns: "code, name", key: &[KeyType::Integer] };
-const ACCOUNT_NAMES: Table = Table { name: "account_names", columns: "account_id, name", key: &[KeyType::Text] };
-
-/// Returns the time zone in which the copy counts days.
-pub(super) fn time_zone(names: &Names) -> &str {
-    if names.time_zone.is_empty() { "UTC" } else { &names.time_zone }
-}
-
-/// Returns all rows of the tables of names.
-pub(super) fn of_names(names: &Names) -> [Rows; 5] {
-    let ledgers = names.ledgers.iter().map(|(number, ledger)| {
-        vec![value(number), optional(ledger.name.as_str()), value(&ledger.currency), value(ledger.decimals)]
-    });
-    let codes: BTreeSet<&u16> = names.account_codes.keys().chain(&names.debit_side_codes).collect();
-    let account_codes = codes.into_iter().map(|code| {
-        vec![value(code), names.account_codes.get(code).cloned(), boolean(names.debit_side_codes.contains(code))]
-    });
-    let transfer_codes = names.transfer_codes.iter().map(|(code, name)| vec![value(code), value(name)]);
-    let accounts: BTreeSet<Row> = names.accounts.iter().map(|(id, name)| vec![value(id), value(name)]).collect();
-    [
-        Rows::new(&SETTINGS, [vec![value(time_zone(names))]]),
-        Rows::new(&LEDGERS, ledgers),
-        Rows::new(&ACCOUNT_CODES, account_codes),
-        Rows::new(&TRANSFER_CODES, transfer_codes),
-        Rows::new(&ACCOUNT_NAMES, accounts),
-    ]
-}
-
-fn value(value: impl ToString) -> Value {
+pub(super) fn value(value: impl ToString) -> Value {
     Some(value.to_string())
 }
 
 /// Returns NULL for zero and for the empty string, which stand for an absent field in the ledger.
-fn optional<T: Default + PartialEq + ToString>(field: T) -> Value {
+pub(super) fn optional<T: Default + PartialEq + ToString>(field: T) -> Value {
     if field == T::default() { None } else { value(field) }
 }
 
-fn boolean(is_true: bool) -> Value {
+pub(super) fn boolean(is_true: bool) -> Value {
     value(if is_true { "t" } else { "f" })
 }
 

@@ -1,7 +1,8 @@
 -- The SQL copy of the books: its tables, indexes and views. `comments.sql` describes each relation and column.
 --
 -- The publisher runs both files in one transaction, with the search path set to its schema. To migrate an older copy,
--- it runs only the views' queries, which it finds between the line `CREATE VIEW name AS` and the next final semicolon.
+-- it creates the missing tables, and runs the views' queries, which it finds between the line `CREATE VIEW name AS` and
+-- the next final semicolon.
 --
 -- Invariants
 -- * The rows of the books are only inserted. Whatever changes later, such as a transaction's state, is a view.
@@ -9,7 +10,7 @@
 -- * Each row of a view belongs to one ledger, because the amounts of different ledgers have different units.
 -- * A view that groups rows also groups and joins them by `ledger`, even where an id would do. Only then does
 --   PostgreSQL apply a reader's filter on `ledger` first, and spend no memory on the rows of other ledgers.
--- * Days are those of `settings.time_zone`, whatever the time zone of the reader's session.
+-- * Days are those of the ledger's time zone, or else of `settings.time_zone`, and never of the reader's session.
 
 -- The books. Each index slows down catching up, so only the lookups of one account, transfer or order have one.
 -- Any tenant can use another tenant's references and transaction ids, so their indexes include the ledger.
@@ -97,7 +98,7 @@ CREATE TABLE publisher_state (
     caught_up_at         timestamptz
 );
 
--- The names file.
+-- The default time zone, which only the operator changes.
 
 CREATE TABLE settings (
     time_zone text PRIMARY KEY
@@ -105,12 +106,50 @@ CREATE TABLE settings (
 
 INSERT INTO settings VALUES ('UTC');
 
+-- The declarations. A row of `ledgers` without a revision comes from the names file of an earlier version.
+
 CREATE TABLE ledgers (
-    ledger   bigint PRIMARY KEY,
-    name     text,
-    currency text NOT NULL,
-    decimals integer NOT NULL
+    ledger    bigint PRIMARY KEY,
+    name      text,
+    currency  text NOT NULL,
+    decimals  integer NOT NULL,
+    label     text,
+    time_zone text,
+    revision  numeric
 );
+
+CREATE TABLE account_kinds (
+    ledger        bigint,
+    code          integer,
+    name          text NOT NULL,
+    label         text,
+    account_type  text NOT NULL,
+    is_debit_side boolean NOT NULL,
+    PRIMARY KEY (ledger, code)
+);
+
+CREATE TABLE transfer_kinds (
+    ledger bigint,
+    code   integer,
+    name   text NOT NULL,
+    label  text,
+    PRIMARY KEY (ledger, code)
+);
+
+-- The key includes the ledger, so that a tenant can't label another tenant's account.
+CREATE TABLE account_labels (
+    ledger     bigint,
+    account_id text COLLATE "C",
+    label      text NOT NULL,
+    PRIMARY KEY (ledger, account_id)
+);
+
+CREATE TABLE declaration_conflicts (
+    ledger bigint PRIMARY KEY,
+    reason text NOT NULL
+);
+
+-- The other contents of a names file. They apply only to ledgers that aren't declared.
 
 CREATE TABLE account_codes (
     code          integer PRIMARY KEY,
@@ -184,38 +223,72 @@ WHERE kind = 'transfer' AND amount = 0 AND NOT EXISTS (
     WHERE legs.ledger = payments.ledger AND legs.transaction_id = payments.transaction_id AND legs.amount > 0
 );
 
--- Accounts and postings with their names, days and units.
+-- Ledgers, accounts and postings with their names, days and units.
+
+CREATE VIEW ledger_details AS
+SELECT
+    ledger,
+    name AS ledger_name,
+    label,
+    currency,
+    decimals,
+    coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)) AS time_zone
+FROM ledgers;
 
 CREATE VIEW account_details AS
 SELECT
     accounts.ledger,
     accounts.id AS account_id,
-    coalesce(account_names.name, accounts.reference, accounts.id COLLATE "default") AS account_name,
+    coalesce(account_labels.label, account_names.name, reference, accounts.id COLLATE "default") AS account_name,
     accounts.code AS account_code,
-    coalesce(account_codes.name, accounts.code::text) AS account_code_name,
-    coalesce(account_codes.is_debit_side, false) AS is_debit_side,
+    coalesce(account_kinds.label, account_kinds.name, account_codes.name, accounts.code::text) AS account_code_name,
+    coalesce(account_kinds.is_debit_side, account_codes.is_debit_side, false) AS is_debit_side,
     ledgers.currency,
     -- Unlike a division or a power, a product with this number is exact and has the currency's decimals.
-    coalesce(('1e-' || ledgers.decimals)::numeric, 1) AS unit
+    coalesce(('1e-' || ledgers.decimals)::numeric, 1) AS unit,
+    ledgers.name AS ledger_name,
+    account_kinds.name AS account_kind,
+    account_kinds.account_type,
+    coalesce(account_labels.label, account_names.name) AS account_label,
+    -- A reference is a name only if `AccountId::named` turns it into the id. Each named id has 34 digits, and consists
+    -- of a prefix and two 40-bit parts of the hash. 1099511627776 is 2^40.
+    CASE WHEN length(accounts.id) = 34 THEN (
+        SELECT reference
+        FROM encode(sha256(substr(int8send(accounts.ledger), 5) || convert_to(reference, 'UTF8')), 'hex') AS hash
+        WHERE accounts.id = (
+            (x'4A424E41'::bigint::numeric * 1099511627776 + ('x' || substr(hash, 1, 10))::bit(40)::bigint)
+            * 1099511627776 + ('x' || substr(hash, 11, 10))::bit(40)::bigint
+        )::text
+    ) END AS unique_name
 FROM accounts
-LEFT JOIN account_names ON account_names.account_id = accounts.id
-LEFT JOIN account_codes USING (code)
-LEFT JOIN ledgers USING (ledger);
+LEFT JOIN ledgers USING (ledger)
+LEFT JOIN account_kinds USING (ledger, code)
+LEFT JOIN account_labels ON account_labels.ledger = accounts.ledger AND account_labels.account_id = accounts.id
+LEFT JOIN account_names ON account_names.account_id = accounts.id AND ledgers.revision IS NULL
+LEFT JOIN account_codes ON account_codes.code = accounts.code AND ledgers.revision IS NULL;
 
 CREATE VIEW posting_details AS
 SELECT
     postings.*,
-    (booked_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS booked_day,
-    (effective_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS effective_day,
-    coalesce(transfer_codes.name, postings.code::text) AS code_name,
+    (booked_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date AS booked_day,
+    (effective_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date AS effective_day,
+    coalesce(transfer_kinds.label, transfer_kinds.name, transfer_codes.name, postings.code::text) AS code_name,
     account_name,
     account_code,
     account_code_name,
-    currency,
-    unit
+    account_details.currency,
+    unit,
+    ledger_name,
+    transfer_kinds.name AS transfer_kind,
+    account_kind,
+    account_type,
+    account_label,
+    unique_name
 FROM postings
-JOIN account_details USING (account_id)
-LEFT JOIN transfer_codes USING (code);
+LEFT JOIN ledgers USING (ledger)
+LEFT JOIN transfer_kinds USING (ledger, code)
+LEFT JOIN transfer_codes ON transfer_codes.code = postings.code AND ledgers.revision IS NULL
+JOIN account_details USING (account_id);
 
 -- The postings of an order, which is named by a transaction's id or by a reference.
 --
@@ -311,10 +384,11 @@ SELECT
     created_at,
     booked_at,
     effective_at,
-    (booked_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS booked_day,
-    (effective_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS effective_day,
+    (booked_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date AS booked_day,
+    (effective_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date AS effective_day,
     currency,
-    coalesce(('1e-' || decimals)::numeric, 1) AS unit
+    coalesce(('1e-' || decimals)::numeric, 1) AS unit,
+    ledgers.name AS ledger_name
 FROM totals
 LEFT JOIN ledgers USING (ledger);
 
@@ -390,9 +464,13 @@ SELECT
     count(*) AS accounts,
     sum(debits_posted) AS debits_posted,
     sum(credits_posted) AS credits_posted,
-    sum(balance) AS balance
+    sum(balance) AS balance,
+    ledger_name,
+    account_kind,
+    account_type
 FROM balances
-GROUP BY ledger, account_code, account_code_name, is_debit_side, currency, unit;
+GROUP BY ledger, account_code, account_code_name, is_debit_side, currency, unit,
+    ledger_name, account_kind, account_type;
 
 -- Balances at the end of each day.
 --
@@ -410,9 +488,11 @@ WITH beginnings AS (
     GROUP BY ledger
 )
 SELECT ledger, midnight::date AS day
-FROM beginnings, generate_series(
-    date_trunc('day', began_at AT TIME ZONE (SELECT time_zone FROM settings)),
-    now() AT TIME ZONE (SELECT time_zone FROM settings),
+FROM beginnings
+LEFT JOIN ledgers USING (ledger)
+CROSS JOIN generate_series(
+    date_trunc('day', began_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings))),
+    now() AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)),
     interval '1 day'
 ) AS midnight;
 
@@ -426,10 +506,11 @@ daily_sums AS (
     SELECT
         ledger,
         account_id,
-        (moved_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS day,
+        (moved_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date AS day,
         sum(greatest(-amount, 0)) AS debits,
         sum(greatest(amount, 0)) AS credits
     FROM movements
+    LEFT JOIN ledgers USING (ledger)
     GROUP BY ledger, account_id, day
 ),
 running_totals AS (
@@ -458,10 +539,11 @@ daily_sums AS (
     SELECT
         ledger,
         account_id,
-        (moved_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS day,
+        (moved_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date AS day,
         sum(greatest(-amount, 0)) AS debits,
         sum(greatest(amount, 0)) AS credits
     FROM movements
+    LEFT JOIN ledgers USING (ledger)
     GROUP BY ledger, account_id, day
 ),
 running_totals AS (
@@ -486,12 +568,14 @@ CREATE VIEW turnover AS
 WITH daily_sums AS (
     SELECT
         ledger,
-        (booked_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS booked_day,
-        (effective_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS effective_day,
+        (booked_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date AS booked_day,
+        (effective_at AT TIME ZONE coalesce(ledgers.time_zone, (SELECT time_zone FROM settings)))::date
+            AS effective_day,
         code,
         coalesce(sum(amount) FILTER (WHERE kind <> 'refund'), 0) AS amount,
         coalesce(sum(amount) FILTER (WHERE kind = 'refund'), 0) AS refunded
     FROM transfers
+    LEFT JOIN ledgers USING (ledger)
     WHERE kind IN ('transfer', 'post', 'refund') AND amount > 0
     GROUP BY ledger, booked_day, effective_day, code
 )
@@ -499,13 +583,16 @@ SELECT
     ledger,
     booked_day,
     effective_day,
-    code,
-    coalesce(transfer_codes.name, code::text) AS code_name,
+    daily_sums.code,
+    coalesce(transfer_kinds.label, transfer_kinds.name, transfer_codes.name, daily_sums.code::text) AS code_name,
     currency,
     coalesce(('1e-' || decimals)::numeric, 1) AS unit,
     amount,
     refunded,
-    amount - refunded AS net_amount
+    amount - refunded AS net_amount,
+    ledgers.name AS ledger_name,
+    transfer_kinds.name AS transfer_kind
 FROM daily_sums
-LEFT JOIN transfer_codes USING (code)
-LEFT JOIN ledgers USING (ledger);
+LEFT JOIN ledgers USING (ledger)
+LEFT JOIN transfer_kinds USING (ledger, code)
+LEFT JOIN transfer_codes ON transfer_codes.code = daily_sums.code AND ledgers.revision IS NULL;

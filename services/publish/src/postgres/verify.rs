@@ -11,7 +11,6 @@ use jangbu_client::{AccountId, Balances, Client, Cursor, EVENTS_MAX};
 use jangbu_program::{
     Failure,
     failure::Kind,
-    names::Names,
     postgres::{Role, Servers},
     program, progress,
 };
@@ -21,6 +20,7 @@ use super::{
     Options,
     books::{AccountCursor, Books, history_changed},
     database::{Database, State},
+    declarations,
     rows::{self, ACCOUNTS, BALANCES, EVENT_TABLES, KeyType, POSTINGS, Row, Rows, Table, Value},
 };
 use crate::source::{ALL_LEDGERS, describe_ledger};
@@ -33,17 +33,9 @@ const BEGIN_SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
 /// The number of rows that are fetched from a table at a time.
 const FETCH_ROWS: usize = 2_000;
 
-pub(super) async fn run(
-    client: Client,
-    servers: &Servers,
-    names: Option<Names>,
-    options: &Options,
-) -> Result<(), Failure> {
+pub(super) async fn run(client: Client, servers: &Servers, options: &Options) -> Result<(), Failure> {
     let (_, session) = servers.connect(Role::Any).await?;
     let database = Database::open(session, &options.schema).await?;
-    if let Some(names) = &names {
-        database.check_time_zone(names).await?;
-    }
     database.run(BEGIN_SNAPSHOT).await?;
     let Some(state) = database.state().await? else {
         return Err(Failure::usage(format!("the schema {} doesn't contain a copy", options.schema))
@@ -51,6 +43,7 @@ pub(super) async fn run(
     };
     // The caller sets the scope, because whoever has deleted a ledger's rows can also change the stored scope.
     state.check_ledger(options.ledger.unwrap_or(ALL_LEDGERS))?;
+    check_default_time_zone(&database).await?;
     let latest = client.latest_cursor().await?;
 
     let books = Books { client, ledger: state.ledger, retries: None };
@@ -65,10 +58,18 @@ pub(super) async fn run(
     verifier.list_accounts(state.position.account).await?;
     verifier.compare_events(state.position.event).await?;
     verifier.compare_accounts().await?;
-    if let Some(names) = names {
-        verifier.compare_names(&names).await?;
-    }
+    verifier.compare_declarations().await?;
     verifier.conclude(&state, latest)
+}
+
+/// Checks the time zone in `settings`, which the operator sets with SQL.
+async fn check_default_time_zone(database: &Database) -> Result<(), Failure> {
+    let rows = database.run("SELECT time_zone FROM settings").await?;
+    let zones: Vec<&str> = rows.iter().filter_map(|row| row[0].as_deref()).collect();
+    match database.unusable_time_zones(&zones).await?.first() {
+        Some(zone) => Err(Failure::usage(format!("settings: {}", declarations::unusable_zone(zone)))),
+        None => Ok(()),
+    }
 }
 
 struct Verifier<'a> {
@@ -171,7 +172,7 @@ impl Verifier<'_> {
         for ids in ids.chunks(EVENTS_MAX) {
             let found = self.books.client.lookup_accounts(ids).await?.value;
             accounts.expect(rows::of_accounts(&found).rows).await?;
-            balances.expect(ids.iter().map(|id| rows::balance(*id, &self.balances[id]))).await?;
+            balances.expect(found.iter().map(|account| rows::balance(account, &self.balances[&account.id]))).await?;
             bar.inc(ids.len() as u64);
         }
         bar.finish_and_clear();
@@ -180,10 +181,12 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    async fn compare_names(&mut self, names: &Names) -> Result<(), Failure> {
-        let names = self.database.own_names(names, self.books.ledger).await?;
-        for Rows { table, rows } in rows::of_names(&names) {
-            let mut comparison = Comparison::open(self.database, table).await?;
+    /// Compares the copy with the current declarations. The rows from a names file have nothing to be compared with.
+    async fn compare_declarations(&mut self) -> Result<(), Failure> {
+        let declared = self.books.declarations().await?;
+        for Rows { table, rows } in declarations::rows_of(&declared) {
+            let condition = if table.name == "ledgers" { "revision IS NOT NULL" } else { "true" };
+            let mut comparison = Comparison::open_where(self.database, table, condition).await?;
             comparison.expect(rows).await?;
             self.differences_count += comparison.finish().await?;
         }
@@ -253,10 +256,19 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     async fn open(database: &'a Database, table: &'static Table) -> Result<Comparison<'a>, Failure> {
+        Comparison::open_where(database, table, "true").await
+    }
+
+    /// Begins to compare only the rows that meet an SQL condition.
+    async fn open_where(
+        database: &'a Database,
+        table: &'static Table,
+        condition: &str,
+    ) -> Result<Comparison<'a>, Failure> {
         let Table { name, columns, key } = table;
         let key_columns: Vec<&str> = table.column_names().take(key.len()).collect();
-        let order = if key.is_empty() { String::new() } else { format!("ORDER BY {}", key_columns.join(", ")) };
-        database.run(&format!("DECLARE {name} NO SCROLL CURSOR FOR SELECT {columns} FROM {name} {order}")).await?;
+        let query = format!("SELECT {columns} FROM {name} WHERE {condition} ORDER BY {}", key_columns.join(", "));
+        database.run(&format!("DECLARE {name} NO SCROLL CURSOR FOR {query}")).await?;
         Ok(Comparison { database, table, fetched: VecDeque::new(), has_more: true, differences_count: 0 })
     }
 

@@ -12,12 +12,11 @@
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt as _, future::try_join};
-use jangbu_client::{ChangeEvents, Cursor, EventStream};
+use jangbu_client::{ChangeEvents, Cursor, Declaration, EventStream};
 use jangbu_program::{
     Failure,
     backoff::Backoff,
     failure::Kind,
-    names::Names,
     postgres::{Role, Servers},
 };
 use tokio::{
@@ -30,6 +29,7 @@ use super::{
     Options,
     books::{AccountCursor, AccountPage, Books},
     database::{Database, Position},
+    declarations,
     rows::{self, EncodedRows, Rows},
 };
 use crate::{
@@ -45,6 +45,9 @@ const STATEMENT_GRACE: Duration = Duration::from_secs(10);
 /// accounts that other ledgers have created since this ledger's last account.
 const ACCOUNTS_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How often the declarations are read. They have no change events.
+const DECLARATIONS_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How often a second publisher tries to take the lock.
 const LOCK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -55,12 +58,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Writes until a failure that no retry can cure, or, with `--once`, until the copy is caught up.
-pub(super) async fn run(
-    source: Source,
-    servers: Servers,
-    names: Option<Names>,
-    options: &Options,
-) -> Result<(), Failure> {
+pub(super) async fn run(source: Source, servers: Servers, options: &Options) -> Result<(), Failure> {
     let metrics = Metrics::start(&options.metrics).await?;
     let ledger = options.ledger.unwrap_or(ALL_LEDGERS);
     let retries = Retries::new(&source, options.once, &metrics);
@@ -73,7 +71,7 @@ pub(super) async fn run(
         .with_application_name(format!("jangbu-publish {:016x}", rand::random::<u64>()))
         .with_statement_timeout(options.sink_timeout.saturating_add(STATEMENT_GRACE));
     let backoff = metrics.backoff("sink");
-    let mut writer = Writer { ledger, names, options, rewind_to: options.rewind_to, backoff, metrics };
+    let mut writer = Writer { ledger, options, rewind_to: options.rewind_to, backoff, metrics };
     loop {
         match writer.run_session(&mut books, &servers).await {
             Err(failure) if failure.kind == Kind::Unavailable => writer.backoff.failed(&failure.message).await,
@@ -84,7 +82,6 @@ pub(super) async fn run(
 
 struct Writer<'a> {
     ledger: u32,
-    names: Option<Names>,
     options: &'a Options,
     /// `--rewind-to` is forgotten at the first commit, because it was meant for a restore before this start.
     rewind_to: Option<Cursor>,
@@ -96,7 +93,10 @@ struct Writer<'a> {
 struct Session {
     database: Database,
     position: Position,
-    has_written_names: bool,
+    /// The declarations that this session has applied or refused, if it has read them yet.
+    declarations: Option<Vec<Declaration>>,
+    /// Why some of these declarations weren't applied.
+    conflicts: Vec<String>,
 }
 
 /// A page of events that ends between two chains, and is ready to be written.
@@ -154,13 +154,10 @@ impl Writer<'_> {
         let (_, client) = servers.connect(Role::Primary).await?;
         let database = in_time(self.options, Database::open(client, &self.options.schema)).await?;
         self.end_earlier_sessions(&database).await?;
-        if let Some(names) = &self.names {
-            in_time(self.options, database.check_time_zone(names)).await?;
-        }
         if !in_time(self.options, database.try_lock()).await? {
             self.stand_by(&database).await?;
         }
-        in_time(self.options, database.migrate()).await?;
+        in_time(self.options, database.migrate(self.options.allow_subscribers)).await?;
         let position = match in_time(self.options, database.state()).await? {
             Some(state) => {
                 state.check_ledger(self.ledger)?;
@@ -172,7 +169,7 @@ impl Writer<'_> {
             warn!(%publications, "the copy's tables are published: any subscriber without them will stop replicating");
         }
         info!(schema = %self.options.schema, cursor = %position.event, "publishing");
-        Ok(Session { database, position, has_written_names: false })
+        Ok(Session { database, position, declarations: None, conflicts: Vec::new() })
     }
 
     /// Ends the sessions that this publisher has abandoned, and waits until they are gone. Logs what they waited for.
@@ -210,9 +207,15 @@ impl Writer<'_> {
         let mut stream = books.follow(session.position.event);
         let mut reported_at = Instant::now();
         let mut accounts_due_at = Instant::now();
+        let mut declarations_due_at = Instant::now();
         let mut page = EventPage::read(books, &mut stream, session.position.event).await?;
         loop {
             let EventPage { events_count, cursor, has_more, read_at, .. } = page;
+
+            if read_at >= declarations_due_at || (self.options.once && !has_more) {
+                self.update_declarations(books, session).await?;
+                declarations_due_at = Instant::now() + DECLARATIONS_INTERVAL;
+            }
 
             // The accounts are read after the events, and so include the accounts of these events.
             let reads_accounts = read_at >= accounts_due_at || self.needs_accounts(&page, session.position.account);
@@ -242,12 +245,26 @@ impl Writer<'_> {
                 self.metrics.caught_up(read_at);
                 if self.options.once {
                     info!(%cursor, "caught up");
-                    return Ok(());
+                    if session.conflicts.is_empty() {
+                        return Ok(());
+                    }
+                    return Err(Failure::usage(session.conflicts.join("\n")));
                 }
                 sleep(COMMIT_INTERVAL.saturating_sub(read_at.elapsed())).await;
                 page = EventPage::read(books, &mut stream, cursor).await?;
             }
         }
+    }
+
+    /// Reads the declarations, and writes them if they have changed.
+    async fn update_declarations(&self, books: &mut Books, session: &mut Session) -> Result<(), Failure> {
+        let declared = Box::pin(books.declarations()).await?;
+        if session.declarations.as_ref() != Some(&declared) {
+            let applied = declarations::apply(&session.database, session.position, &declared, &self.options.rescales);
+            session.conflicts = in_time(self.options, applied).await?;
+            session.declarations = Some(declared);
+        }
+        Ok(())
     }
 
     /// Returns whether the accounts after `copied` are read with this page, without waiting for `ACCOUNTS_INTERVAL`.
@@ -280,20 +297,12 @@ impl Writer<'_> {
         for rows in batch.event_rows {
             database.insert(rows).await?;
         }
-        if let Some(names) = &self.names {
-            // A copy of one ledger gets the name of an account only together with the account.
-            let adds_named_account = accounts.iter().any(|account| names.accounts.contains_key(&account.id.0));
-            if adds_named_account || !session.has_written_names {
-                database.replace_names(names, self.ledger).await?;
-            }
-        }
         if let Some(caught_up_at) = batch.caught_up_at {
             database.mark_caught_up(caught_up_at.elapsed()).await?;
         }
         database.commit().await?;
 
         session.position = position;
-        session.has_written_names = true;
         self.rewind_to = None;
         self.backoff.succeeded();
         self.metrics.events.inc_by(batch.events_count as u64);

@@ -1,4 +1,4 @@
-//! Migrates a copy whose tables are current, by giving it the views of `schema.sql`.
+//! Migrates a copy in place, by giving it the missing tables and the views of `schema.sql`.
 //!
 //! Each view is replaced rather than dropped, so that it keeps its grants and the views that analysts have built on it.
 //! PostgreSQL replaces a view only if the existing columns keep their positions, so new columns are added at the end.
@@ -8,18 +8,26 @@ use tracing::info;
 
 use super::{Database, FORMAT, SCHEMA, failure};
 
-/// The formats that differ from [`FORMAT`] only in their views.
-const FORMATS_WITH_OLD_VIEWS: [i32; 1] = [4];
+/// The formats whose tables of the books are those of [`FORMAT`].
+const MIGRATED_FORMATS: [i32; 2] = [4, 5];
 
 impl Database {
-    /// Migrates the copy in one transaction, if only its views are outdated. Needs the lock.
-    pub(in crate::postgres) async fn migrate(&self) -> Result<(), Failure> {
+    /// Migrates the copy in one transaction, if it has an older format that can be migrated. Needs the lock.
+    pub(in crate::postgres) async fn migrate(&self, allow_subscribers: bool) -> Result<(), Failure> {
         let Some(format) = self.format().await? else { return Ok(()) };
-        if !FORMATS_WITH_OLD_VIEWS.contains(&format) {
+        if !MIGRATED_FORMATS.contains(&format) {
             return Ok(());
         }
 
         self.run("BEGIN").await?;
+        if !allow_subscribers {
+            self.check_no_subscriber().await?;
+        }
+        for statement in SCHEMA.split("\nCREATE TABLE ").skip(1) {
+            let (definition, _) = statement.split_once(";\n").expect("a statement ends with its line");
+            self.run(&format!("CREATE TABLE IF NOT EXISTS {definition}")).await?;
+        }
+        self.run(include_str!("migration.sql")).await?;
         for statement in SCHEMA.split("\nCREATE VIEW ").skip(1) {
             let (name, rest) = statement.split_once(" AS\n").expect("a view's query begins on a new line");
             let (query, _) = rest.split_once(";\n").expect("a statement ends with its line");
@@ -28,7 +36,7 @@ impl Database {
         self.run(include_str!("../comments.sql")).await?;
         self.query("UPDATE publisher_state SET format = $1", &[&FORMAT]).await?;
         self.commit().await?;
-        info!(from = format, to = FORMAT, "migrated the copy's views");
+        info!(from = format, to = FORMAT, "migrated the copy");
         Ok(())
     }
 
@@ -58,7 +66,7 @@ impl Database {
 
 /// Returns the failure for a copy that doesn't have the current format.
 pub(super) fn other_format(format: i32) -> Failure {
-    let advice = if FORMATS_WITH_OLD_VIEWS.contains(&format) {
+    let advice = if MIGRATED_FORMATS.contains(&format) {
         "start the publisher without --verify, which migrates the copy in place"
     } else if format > FORMAT {
         "use the version that wrote the copy, or create a new copy with a different --schema"
