@@ -17,6 +17,7 @@ mod finisher;
 pub mod forger;
 pub mod liveness;
 pub mod member_changes;
+pub mod names;
 mod operator;
 mod operator_api;
 pub mod pendings_quota;
@@ -116,11 +117,15 @@ impl CallerConfig {
         format!("c{}", self.number)
     }
 
+    /// Returns the relay that injects the faults on this client's messages, if the plan has any.
+    fn relay(&self) -> Option<RelayConfig> {
+        self.message_faults.clone().map(|faults| RelayConfig { host: self.host(), faults })
+    }
+
     /// Returns the library's configuration for this client, with its read endpoints and message faults.
     fn client_config(&self) -> ClientConfig {
-        let relay = self.message_faults.clone().map(|faults| RelayConfig { host: self.host(), faults });
         ClientConfig {
-            transport: Arc::new(SimTransport { relay, ..transport_of(self.number) }),
+            transport: Arc::new(SimTransport { relay: self.relay(), ..transport_of(self.number) }),
             read_token: Some(token_named("reader")),
             read_endpoints: self.read_endpoints.iter().copied().map(client_address).collect(),
             ..client_config(self.seed, &format!("caller {}", self.number), self.deadline, self.attempts_max)

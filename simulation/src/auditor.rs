@@ -25,12 +25,14 @@
 
 mod blanks;
 pub mod call_text;
+pub mod chart;
 pub mod codes;
 pub mod difference;
 pub mod double_bookings;
 pub mod history;
 pub mod limits;
 pub mod model;
+pub mod openings;
 mod real_time;
 pub mod records;
 mod steps;
@@ -59,6 +61,8 @@ pub struct Books {
     pub accounts: Vec<Account>,
     /// All change events, from the first.
     pub events: Vec<ChangeEvent>,
+    /// The log time after which the cluster's version has names, or `None` if the version never had them.
+    pub names_after: Option<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -144,6 +148,8 @@ enum ReplayItem {
     Effect { timestamp: u64, effect: usize },
     /// The legs of a lone step or a group that belong to no response, by the index of their first change event.
     UnansweredStep { timestamp: u64, event: usize },
+    /// An account that a node has opened for a name, by its index in the final state.
+    Opening { timestamp: u64, account: usize },
     /// The expiry of a pending transfer, by the index of its change event.
     Expiry { timestamp: u64, event: usize },
     /// A read that was answered from the state at this time.
@@ -156,6 +162,7 @@ impl ReplayItem {
             ReplayItem::Write { timestamp, .. }
             | ReplayItem::Effect { timestamp, .. }
             | ReplayItem::UnansweredStep { timestamp, .. }
+            | ReplayItem::Opening { timestamp, .. }
             | ReplayItem::Expiry { timestamp, .. }
             | ReplayItem::Read { timestamp, .. } => timestamp,
         }
@@ -228,6 +235,7 @@ impl<'a> Auditor<'a> {
 
         items.extend(self.find_effects(&writes));
         items.extend(self.find_unanswered_steps(&writes));
+        items.extend(self.find_openings());
         for TimedWrite { timestamp, call } in writes {
             items.push(ReplayItem::Write { timestamp, call });
         }
@@ -294,10 +302,12 @@ impl Auditor<'_> {
     }
 
     fn replay(&mut self, item: &ReplayItem) {
+        self.model.has_names = self.books.names_after.is_some_and(|after| item.timestamp() > after);
         match *item {
             ReplayItem::Write { timestamp, call } => self.replay_write(timestamp, call),
             ReplayItem::Effect { effect, .. } => self.replay_effect(effect),
             ReplayItem::UnansweredStep { timestamp, event } => self.replay_unanswered_step(timestamp, event),
+            ReplayItem::Opening { timestamp, account } => self.replay_opening(timestamp, account),
             ReplayItem::Expiry { timestamp, event } => {
                 let id = self.books.events[event].transfer.id;
                 if let Err(text) = self.model.expire(id, timestamp) {

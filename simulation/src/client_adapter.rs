@@ -8,6 +8,7 @@
 //!
 //! Not here: which requests are sent (`workload.rs`), and how answers are checked (`auditor.rs`).
 
+pub mod names;
 mod transactions;
 
 use std::time::Duration;

@@ -324,6 +324,11 @@ impl<'a> Cluster<'a> {
             let config = self.caller_config(actors::read_replicas::NUMBER, rng);
             self.spawn_caller(config.host(), actors::read_replicas::readers(self.recorder.clone(), config));
         }
+
+        if self.plan.uses_names {
+            let config = self.caller_config(actors::names::NUMBER, rng);
+            self.spawn_caller(config.host(), actors::names::callers(self.recorder.clone(), config));
+        }
     }
 
     /// Adds the actor that reads from a deposed leader, if the plan deposes one.

@@ -237,6 +237,8 @@ pub const TABLE: &[Entry] = &[
                 or is refused for a valid reason",
     },
     Entry { name: "no_phantom", about: "every record in the state originates from a request" },
+    Entry { name: "names_open_their_accounts", about: "a named step opens exactly the accounts that it needs" },
+    Entry { name: "declarations_are_known", about: "every node lists and accepts an acknowledged declaration" },
     Entry { name: "nothing_done_means_nothing_done", about: "a call that returns 'unavailable' never takes effect" },
     Entry { name: "holds_end", about: "once faults end, pending transfers expire on time despite any clock faults" },
     Entry { name: "expiry_by_log_time", about: "pending transfers expire in order, based only on log time" },

@@ -3,6 +3,7 @@
 //! Not here: the list of marks (`marks.rs`), and the marks that a fault or an actor records itself.
 
 pub mod limits;
+pub mod names;
 pub mod places;
 
 use std::collections::BTreeMap;

@@ -152,6 +152,10 @@ marks! {
     BOUND_REFUSED = "a bound refused a step" within 30;
     ACCOUNT_CHANGED = "a step was refused because an account had changed" within 30;
     CONDITIONS_IGNORED = "a booked step was repeated with conditions" within 30;
+    NAMES_BEFORE_UPGRADE = "a named call was refused before the upgrade" within 100;
+    NAMED_STEP_RETRIED = "a named step was retried with numbers" within 100;
+    UNOPENED_REFUSED = "a named step was refused for an unopened account" within 100;
+    OPTIONAL_SOURCE_SKIPPED = "a step skipped an optional source that didn't exist" within 100;
     SKIPPED_RETRIED = "a step of a skipped entry was retried" within NEVER;
 }
 

@@ -71,6 +71,9 @@ pub struct Plan {
     /// Whether further callers repeat linked chains.
     #[serde(default)]
     pub repeats_chains: bool,
+    /// Whether further callers declare ledgers and use names.
+    #[serde(default)]
+    pub uses_names: bool,
     /// Whether a backup reads snapshots and the log from the voters.
     #[serde(default)]
     pub takes_backups: bool,
@@ -348,6 +351,7 @@ impl Plan {
             ],
             callers_sharing: 0,
             repeats_chains: false,
+            uses_names: false,
             takes_backups: false,
             pendings_quota: None,
             forges_records: false,
@@ -380,6 +384,7 @@ impl Plan {
         };
         let has_other_callers = self.callers_sharing > 0
             || self.repeats_chains
+            || self.uses_names
             || self.pendings_quota.is_some()
             || self.read_replicas > 0
             || self.forges_records

@@ -230,6 +230,9 @@ impl<'a> FinishedRun<'a> {
         for mark in mark_detection::limits::in_history(history) {
             counts.push(mark.times(1));
         }
+        for mark in mark_detection::names::in_history(history, books) {
+            counts.push(mark.times(1));
+        }
         if self.race.races_count >= race_summary::RACES_MIN {
             counts.push(marks::RACED_OFTEN.times(self.race.races_count as u64));
         }

@@ -10,6 +10,7 @@
 //! Not here: how requests are sent (`client_adapter.rs`), and when clients stop (`cluster.rs`).
 
 mod items;
+mod names;
 pub mod race;
 mod reads;
 #[cfg(test)]
@@ -19,7 +20,7 @@ mod transfers;
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 
-pub(crate) use self::items::LEDGERS as TRANSACTION_LEDGERS;
+pub(crate) use self::{items::LEDGERS as TRANSACTION_LEDGERS, names::NamesGenerator};
 use crate::{
     auditor::records::{account_flags as af, transfer_flags as tf, *},
     client_adapter::labelled_step,

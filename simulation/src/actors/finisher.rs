@@ -9,8 +9,9 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use jangbu_client::Client;
-use jangbu_proto::cluster::v1::VerifyRequest;
-use jangbu_raft_store::control::VERSION_MAX;
+use jangbu_proto::cluster::v1::{AdminCommand, AuditRequest, VerifyRequest, admin_command::Command};
+use jangbu_raft_store::control::{VERSION_MAX, VERSION_WITH_NAMES};
+use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -272,8 +273,30 @@ async fn compare_books(recorder: &Recorder, seed: u64, nodes: &[usize]) -> Resul
             recorder.violation("the_replicas_agree", format!("n{} and n{}: {text}", nodes[0] + 1, node + 1));
         }
     }
-    recorder.data().books = first_books;
+    let names_after = read_names_after(recorder, nodes[0]).await?;
+    recorder.data().books = first_books.map(|books| Books { names_after, ..books });
     Ok(())
+}
+
+/// Reads from a member's audit trail after which log time the cluster's version has names, if it has them.
+async fn read_names_after(recorder: &Recorder, node: usize) -> Result<Option<u64>, String> {
+    let operator = OperatorApi::new([node], Duration::from_secs(20), 3);
+    let mut from_number = 1;
+    loop {
+        let page = operator.call(Stub::audit, AuditRequest { from_number, limit: PAGE_ROWS }).await;
+        let page = page.map_err(|error| format!("the audit trail could not be read: {}", error.message()))?;
+        for record in page.records.iter().filter(|record| record.refused.is_empty()) {
+            let command = AdminCommand::decode(&record.command[..]).expect("the node has applied the command").command;
+            if matches!(command, Some(Command::RaiseVersion(raise)) if raise.version >= VERSION_WITH_NAMES) {
+                return Ok(Some(record.timestamp));
+            }
+        }
+        from_number += u64::from(PAGE_ROWS);
+        if from_number > page.records_count {
+            let first_version = recorder.data().observations[&node].status.cluster_version;
+            return Ok((first_version >= VERSION_WITH_NAMES).then_some(0));
+        }
+    }
 }
 
 /// Reads events and accounts as of one moment. An expiry may run between two reads, so events are read again until none

@@ -15,7 +15,7 @@ use jangbu_client::{Client, ClientConfig};
 use jangbu_proto::cluster::v1::{Quota, Resource, SetQuotaRequest};
 use jangbu_raft_store::control::EACH_LEDGER;
 use tokio::time::sleep;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use self::breaking::BreakingTransport;
 use super::{
@@ -79,7 +79,7 @@ pub async fn caller(
         }
     }
 
-    lift_quota(&operator, quota.scope, is_quota_set).await;
+    lift_quota(&operator, quota.scope).await;
     recorder.data().callers_running -= 1;
 }
 
@@ -203,12 +203,8 @@ async fn send_batch_in_doubt(recorder: &Recorder, config: &CallerConfig, ops: [O
 }
 
 /// Restores the default, so that every unknown outcome can be resolved. Blocks until the cluster has healed.
-async fn lift_quota(operator: &OperatorApi, scope: QuotaScope, was_acknowledged: bool) {
-    while let Err(status) = set_quota(operator, scope, None).await {
-        // A cluster of the older version has no quotas.
-        if !was_acknowledged && status.code() == Code::FailedPrecondition {
-            return;
-        }
+async fn lift_quota(operator: &OperatorApi, scope: QuotaScope) {
+    while set_quota(operator, scope, None).await.is_err() {
         sleep(RETRY_PAUSE).await;
     }
 }

@@ -21,6 +21,7 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{
+    chart::{has_its_name, is_in_named_range},
     codes::{account as ac, transfer as tc},
     records::{account_flags as af, transfer_flags as tf, *},
     text::{names_bytes, text_bytes},
@@ -95,6 +96,8 @@ enum Undo {
 pub struct Model {
     /// The author of the request that is applied next.
     pub author: Author,
+    /// Whether the rules for named accounts apply to the request that is applied next.
+    pub has_names: bool,
     accounts: Vec<Account>,
     account_index: HashMap<u128, usize>,
     account_timestamps: HashSet<u64>,
@@ -420,6 +423,8 @@ impl Model {
             ac::ID_MUST_NOT_BE_ZERO
         } else if event.id == u128::MAX {
             ac::ID_MUST_NOT_BE_INT_MAX
+        } else if self.is_id_reserved(event) {
+            ac::ID_IS_RESERVED
         } else if let Some(&index) = self.account_index.get(&event.id) {
             let existing = &self.accounts[index];
             if event.ledger != existing.ledger {
@@ -460,6 +465,13 @@ impl Model {
         } else {
             CREATED
         }
+    }
+
+    /// Returns whether a new account claims a named id without its name. An account from before the upgrade can still
+    /// be retried.
+    fn is_id_reserved(&self, event: &Account) -> bool {
+        let is_retry = self.account(event.id).is_some_and(|old| old.ledger == event.ledger && !has_its_name(old));
+        self.has_names && is_in_named_range(event.id) && !has_its_name(event) && !is_retry
     }
 
     /// Checks a transfer's flags and ids, answers a retry from what is stored, and applies any other transfer.
@@ -594,8 +606,12 @@ impl Model {
         refuse_if(event.code == 0, tc::CODE_MUST_NOT_BE_ZERO)?;
         refuse_if(event.flags & tf::CONTROL != 0 && event.amount != 0, tc::AMOUNT_MUST_BE_ZERO)?;
 
-        let debit = self.account(event.debit_account_id).ok_or(tc::DEBIT_ACCOUNT_NOT_FOUND)?;
-        let credit = self.account(event.credit_account_id).ok_or(tc::CREDIT_ACCOUNT_NOT_FOUND)?;
+        // Anyone can compute a named id, so a transfer must not show that another ledger has that account.
+        let is_hidden =
+            |account: &Account| self.has_names && account.ledger != event.ledger && is_in_named_range(account.id);
+        let find = |id| self.account(id).filter(|account| !is_hidden(account));
+        let debit = find(event.debit_account_id).ok_or(tc::DEBIT_ACCOUNT_NOT_FOUND)?;
+        let credit = find(event.credit_account_id).ok_or(tc::CREDIT_ACCOUNT_NOT_FOUND)?;
         let has_account_here = debit.ledger == event.ledger || credit.ledger == event.ledger;
         refuse_if(!has_account_here, tc::TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS)?;
         refuse_if(debit.ledger != credit.ledger, tc::ACCOUNTS_MUST_HAVE_THE_SAME_LEDGER)

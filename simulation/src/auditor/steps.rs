@@ -67,6 +67,7 @@ impl<'a> Auditor<'a> {
 
     /// Replays an answered group, whose first nanosecond is `now`.
     fn replay_group(&mut self, now: u64, call: usize, members: &[Step], results: &[StepResult]) {
+        self.check_accounts_are_open(call, members);
         // The response may show what an unanswered attempt has stored, which the model must learn first.
         if let Some(refusal) = results[0].refusal {
             let keys = Vec::from_iter(members.iter().map(Step::key));

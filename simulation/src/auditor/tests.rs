@@ -292,6 +292,7 @@ fn good_run() -> Run {
 
 fn books_of(model: &Model) -> Books {
     Books {
+        names_after: None,
         accounts: model.accounts().to_vec(),
         events: (0..model.events_count()).map(|index| model.event(index)).collect(),
     }

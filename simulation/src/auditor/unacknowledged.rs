@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{
     Auditor, Books, ReplayItem, TimedWrite, blanks::blank_transfers, call_text::describe_answer, codes,
-    first_write_from, records::*,
+    first_write_from, openings::was_opened, records::*,
 };
 
 /// An account or a transfer in the final state that belongs to no response.
@@ -376,8 +376,8 @@ fn sent_events_by_id(history: &[Call]) -> HashMap<RecordId, Vec<SentEvent>> {
     sent
 }
 
-/// Lists the transfers and accounts of the final state. It leaves out legs, which `steps.rs` explains, and imported
-/// accounts, which don't show when they were created.
+/// Lists the transfers and accounts of the final state. It leaves out legs, which `steps.rs` explains, opened
+/// accounts, which `openings.rs` explains, and imported accounts, which don't show when they were created.
 fn stored_records(books: &Books) -> Vec<StoredRecord> {
     let mut records = Vec::new();
     for event in &books.events {
@@ -390,7 +390,7 @@ fn stored_records(books: &Books) -> Vec<StoredRecord> {
         }
     }
     for account in &books.accounts {
-        if account.flags & account_flags::IMPORTED == 0 {
+        if account.flags & account_flags::IMPORTED == 0 && !was_opened(account) {
             records.push(StoredRecord {
                 id: RecordId::Account(account.id),
                 created_at: account.timestamp,

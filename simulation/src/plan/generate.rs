@@ -217,6 +217,8 @@ impl Plan {
             self.callers_sharing = rng.range(4, 12) as u32;
         }
         self.repeats_chains = rng.percent(35);
+        // An upgrade changes the rules for names, so most plans with an older binary use them.
+        self.uses_names = rng.percent(if self.older == 0 { 20 } else { 70 });
         if Rng::new(self.seed, "uses vouchers").percent(35) {
             self.vouchers = Some(TERMS.into());
         }

@@ -8,6 +8,7 @@
 
 use super::{Model, swapped};
 use crate::auditor::{
+    chart::is_optional_source,
     codes::{step as sc, transfer as tc},
     records::{transfer_flags as tf, *},
 };
@@ -147,7 +148,7 @@ impl<'a> Draft<'a> {
         }
 
         let mut last_emptied = None;
-        for (index, source) in item.sources.iter().enumerate() {
+        for (index, source) in self.paying_sources(item) {
             let mut given = source.max.map_or(AMOUNT_MAX, |max| max.0).min(wanted - paid);
             if source.up_to_balance {
                 let (credits, debits) = self.credits_and_debits(source.account_id.0);
@@ -174,6 +175,14 @@ impl<'a> Draft<'a> {
         Ok(paid)
     }
 
+    /// Returns an item's sources with their indexes, except for the optional sources that the ledger doesn't have.
+    fn paying_sources<'item>(&self, item: &'item Item) -> Vec<(usize, &'item Source)> {
+        let is_skipped = |index: usize, source: &Source| {
+            self.model.has_names && is_optional_source(item, index) && self.account(source.account_id.0).is_none()
+        };
+        item.sources.iter().enumerate().filter(|(index, source)| !is_skipped(*index, source)).collect()
+    }
+
     /// Returns the refusal of an item that is `missing` an amount because the source `id` has run out.
     fn lack_of_funds(&self, item: &Item, id: u128, missing: u128) -> Cause {
         let (credits, debits) = self.credits_and_debits(id);
@@ -184,7 +193,7 @@ impl<'a> Draft<'a> {
 
     /// Refuses an item with its first account that the ledger lacks, in the order of sources, payee and splits.
     fn check_accounts_exist(&self, item: &Item, payee: Payee) -> Result<(), Cause> {
-        let sources = item.sources.iter().map(|source| source.account_id.0);
+        let sources = self.paying_sources(item).into_iter().map(|(_, source)| source.account_id.0);
         let splits = item.splits.iter().map(|split| split.account_id.0);
         for id in sources.chain([payee.account_id]).chain(splits) {
             if self.account(id).is_none() {
