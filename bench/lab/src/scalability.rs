@@ -5,6 +5,7 @@
 //!     history       sixty million transfers with random ids: their cost in each tenth;
 //!                   then restart, replacement, backup and restore
 //!     absence       the former leader returns after missing two million transfers, on a small and a large ledger
+//!     sign-ups      payments that each open a named account, beside numeric and named payments to existing accounts
 //! ```
 //!
 //! Three nodes on loopback, every write synced. Only the CPU time of `history` has a bound.
@@ -14,6 +15,7 @@
 mod absence;
 mod history;
 mod reconnect;
+mod sign_ups;
 
 use std::collections::BTreeMap;
 
@@ -43,6 +45,7 @@ enum Measurement {
     Reconnect,
     History,
     Absence,
+    SignUps,
 }
 
 /// A value, and its name with the unit last: `reconnect_wait_median_ms`.
@@ -70,6 +73,7 @@ impl Arguments {
                 Measurement::Reconnect => report.add(reconnect::measure().await),
                 Measurement::History => history::measure(self.transfers, report).await?,
                 Measurement::Absence => absence::measure(&self.absence, report).await?,
+                Measurement::SignUps => report.add(sign_ups::measure().await),
             }
         }
         Ok(())
