@@ -40,7 +40,9 @@ const ROLES: [&str; 8] = ["reader", "writer", "freezer", "account-admin", "opera
 /// The documented roles of each call, written down independently of the node's table.
 fn promised(call: &str) -> Option<&'static [&'static str]> {
     Some(match call {
-        "jangbu.v1.Ledger/CreateAccounts" | "jangbu.v1.Ledger/CreateTransactionSteps" => &["writer"],
+        "jangbu.v1.Ledger/CreateAccounts"
+        | "jangbu.v1.Ledger/CreateTransactionSteps"
+        | "jangbu.v1.Ledger/OpenNamedAccount" => &["writer"],
         "jangbu.v1.Ledger/CreateTransfers" | "jangbu.v1.Ledger/CreateTransfer" | "jangbu.v1.Ledger/Submit" => {
             &["writer", "freezer", "account-admin"]
         }
@@ -48,6 +50,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "jangbu.v1.Ledger/LookupTransfers"
         | "jangbu.v1.Ledger/GetAccountTransfers"
         | "jangbu.v1.Ledger/BatchGetAccountTransfers"
+        | "jangbu.v1.Ledger/GetNamedAccount"
         | "jangbu.v1.Ledger/GetStatement"
         | "jangbu.v1.Ledger/GetTransfer"
         | "jangbu.v1.Ledger/GetTransaction"
@@ -62,7 +65,9 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/Verify"
         | "cluster.v1.Operator/ListQuotas"
         | "cluster.v1.Operator/ListTokens" => &["operator", "auditor", "admin"],
-        "cluster.v1.Operator/CreateToken" | "cluster.v1.Operator/RevokeToken" => &["admin"],
+        "cluster.v1.Operator/CreateToken" | "cluster.v1.Operator/RevokeToken" | "cluster.v1.Operator/DeclareLedger" => {
+            &["admin"]
+        }
         "cluster.v1.Operator/Initialize"
         | "cluster.v1.Operator/AddMember"
         | "cluster.v1.Operator/PromoteMember"
@@ -82,7 +87,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "cluster.v1.Operator/RecordBackup"
         | "cluster.v1.Operator/ReportBackup"
         | "cluster.v1.Operator/TakeSnapshot" => &["operator", "admin", "backup"],
-        "grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => &ROLES,
+        "jangbu.v1.Ledger/ListLedgers" | "grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => &ROLES,
         _ => return None,
     })
 }

@@ -15,7 +15,9 @@ const ROLES: [&str; 8] = ["reader", "writer", "freezer", "account-admin", "opera
 fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
     match (method, path) {
         (_, "/v1/" | "/v1/openapi.json") => None,
+        ("get", "/v1/ledgers") => Some(&ROLES),
         ("put", "/v1/accounts/{id}") | ("post", "/v1/accounts") => Some(&["writer"]),
+        ("put", "/v1/ledgers/{ledger}/accounts/{name}") => Some(&["writer"]),
         ("put" | "post", _) if path.contains("/transactions") => Some(&["writer"]),
         ("put", _) | ("post", "/v1/transfers") => Some(&["writer", "freezer", "account-admin"]),
         _ => Some(&["reader", "writer", "freezer", "account-admin", "auditor"]),

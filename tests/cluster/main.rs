@@ -40,6 +40,8 @@
 //!     balances               balances as of a time are exact while writes go on
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
 //!     transactions           a step is booked once and reported truly, also after a crash and in a failover
+//!     names                  a tenant learns nothing of another's names, and declarations survive a restore
+//!     ledger_commands        ledgers are declared, and names are used, from the command line
 //!     older_version          the services continue from an older binary's files
 //!     recover                a recovery keeps the most recent history, and stops the old nodes once writes are allowed
 //!     suspension             a suspended write is never booked, and a suspended identity can do nothing
@@ -76,9 +78,11 @@ mod import;
 mod inspect;
 mod interrupted_changes;
 mod interrupted_commands;
+mod ledger_commands;
 mod lost_files;
 mod malformed_requests;
 mod membership;
+mod names;
 mod oidc;
 mod older_version;
 mod partitions;

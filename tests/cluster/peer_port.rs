@@ -21,10 +21,11 @@ use tonic_prost::ProstCodec;
 use crate::command::{SUCCESS, exits, exits_at};
 
 /// The calls of `cluster.v1.Operator` that the peer port serves, written down independently of the node's list.
-const SERVED: [&str; 11] = [
+const SERVED: [&str; 12] = [
     "AddMember",
     "ChangeSuspension",
     "CreateToken",
+    "DeclareLedger",
     "FinalizeUpgrade",
     "Identify",
     "MoveLeader",

@@ -31,6 +31,7 @@ use tonic::{Code, Request, Status, codegen::http};
 use crate::{
     access_control::{bearer, create},
     http::call,
+    names::{declaration, declare},
 };
 
 /// The tenant's ledger and its account. The test accounts and their payments are of another ledger.
@@ -391,15 +392,11 @@ async fn the_console_shows_a_token_only_its_names_and_an_invented_token_nothing(
     let mut bank = Bank::open().await;
     bank.token("own", "auditor", &[OWN]).await;
     bank.token("all", "reader", &[]).await;
-    let file = |name: &str| bank.certs.dir.join(name).display().to_string();
-    let names = file("names.toml");
-    let ca = file("client-authority.crt");
-    let ledgers = format!("[ledgers.{OWN}]\ncurrency = 'own'\n[ledgers.{LEDGER}]\ncurrency = 'foreign'\n");
-    let accounts = format!("[accounts]\n{} = 'own cash'\n{} = 'foreign cash'\n", OWN_ACCOUNT.0, ACCOUNTS[0].0);
-    std::fs::write(&names, ledgers + &accounts).expect("it is written");
+    declare(&bank.root, declaration("own_cash", OWN)).await.expect("it is valid");
+    declare(&bank.root, declaration("foreign_cash", LEDGER)).await.expect("it is valid");
+    let ca = bank.certs.dir.join("client-authority.crt").display().to_string();
     let node = bank.cluster.node(1).addresses.client.clone();
-    let arguments =
-        ["console", "--listen", "127.0.0.1:0", "--names", &names, "--ca", &ca, "--endpoints", &node, "--timeout", "2s"];
+    let arguments = ["console", "--listen", "127.0.0.1:0", "--ca", &ca, "--endpoints", &node, "--timeout", "2s"];
     let console = Process::start(&jangbu(), &arguments, &bank.certs.dir.join("console.log"));
     let address = until("the console listens", async || {
         Some(console.output().split_once("http://")?.1.split_once('/')?.0.to_owned())
@@ -407,8 +404,8 @@ async fn the_console_shows_a_token_only_its_names_and_an_invented_token_nothing(
     .await;
 
     let (status, session) = browse(&address, &bearer("own"), "session").await;
-    assert!(status == 200 && session.contains("own cash") && !session.contains("foreign"), "{session}");
-    assert!(browse(&address, &bearer("all"), "session").await.1.contains("foreign cash"));
+    assert!(status == 200 && session.contains("own_cash") && !session.contains("foreign"), "{session}");
+    assert!(browse(&address, &bearer("all"), "session").await.1.contains("foreign_cash"));
     for (ledger, status) in [(OWN, 200), (LEDGER, 403), (0, 403)] {
         assert_eq!(browse(&address, &bearer("own"), &format!("trial-balance?ledger={ledger}")).await.0, status);
     }

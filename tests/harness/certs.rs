@@ -30,7 +30,7 @@ pub(crate) enum Principal {
     Writer,
     /// An operator and auditor of all ledgers.
     Operator,
-    /// An admin of all ledgers, who manages tokens.
+    /// An admin of all ledgers, who manages tokens and declarations.
     Admin,
     /// The backup role on all ledgers.
     Backup,
@@ -41,7 +41,7 @@ impl Principal {
     pub(crate) fn of_command(arguments: &[&str]) -> Principal {
         match arguments.first() {
             Some(&("account" | "transaction" | "transfer" | "import" | "migrate" | "load")) => Principal::Writer,
-            Some(&"token") => Principal::Admin,
+            Some(&("token" | "ledger")) => Principal::Admin,
             Some(&"backup") if arguments.get(1) != Some(&"forget") => Principal::Backup,
             _ => Principal::Operator,
         }

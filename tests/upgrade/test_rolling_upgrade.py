@@ -9,6 +9,7 @@ import re
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 from harness import PATIENCE_S, World, run, wait_for
@@ -43,10 +44,27 @@ PAYER = 1
 PAYEE = 2
 FARE = 2000
 
+#: The first cluster version with declarations and names.
+VERSION_WITH_NAMES = 3
+#: An id in the range of named accounts, which the old build doesn't reserve.
+UNNAMED = (0x4A424E41 << 80) + 1
+DECLARATION = f"""
+name = "eur"
+number = {LEDGER}
+currency = "EUR"
+decimals = 2
+
+[accounts]
+bank = {{ type = "asset" }}
+wallet = {{ type = "liability", key = "text" }}
+"""
+
 
 def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     for account in (PAYER, PAYEE):
         cluster.jangbu("account", "create", "--id", account, "--ledger", LEDGER, "--code", 1)
+    cluster.jangbu("account", "create", "--id", UNNAMED, "--ledger", LEDGER, "--code", 1, "--reference", "wallet:eve")
+    (cluster.directory / "eur.toml").write_text(DECLARATION)
     hold(cluster, "held-by-old")
     cluster.jangbu("load", "--transactions", "--count", 500)
     backup = cluster.spawn(*cluster.command("backup", "run", "backup", "--follow"))
@@ -56,6 +74,7 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
 
     roll_out(cluster, NEW, loads)
     hold(cluster, "held-by-new")
+    assert_names_need_finalize(cluster)
     # The nodes remember these positions through the rollback. A node that they stop fails the next upgrade.
     positions = [cluster.data_dir(node) / "log-positions" for node in NODES]
     wait_for("the stored log positions", lambda: all(file.exists() for file in positions))
@@ -69,6 +88,8 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     let_each_node_lead(cluster, loads)
     finalize(cluster)
     capture(cluster, "held-by-old")
+    assert_names_work(cluster)
+    assert_old_build_is_refused(cluster)
     let_each_node_lead(cluster, loads)
     stop_and_verify(loads)
     cluster.jangbu("verify", "--deep")
@@ -176,10 +197,44 @@ def archived_index(backup):
     return int(indexes[-1]) if indexes else 0
 
 
+def assert_names_need_finalize(cluster: "Cluster") -> None:
+    refused = run(*cluster.command("ledger", "apply", "eur.toml"), cwd=cluster.directory, code=None)
+    assert "jangbu upgrade finalize" in refused.stdout + refused.stderr
+    with pytest.raises(HTTPError, match="jangbu upgrade finalize"):
+        cluster.call_api("GET", "/v1/ledgers/eur/accounts/wallet:alice")
+
+
+def assert_names_work(cluster: "Cluster") -> None:
+    """Pays a named wallet, and the old build's account in the range of named ids, which has no name."""
+    cluster.jangbu("ledger", "apply", "eur.toml")
+    for payee in ("wallet:eve", UNNAMED):
+        item = ["--amount", "5.00", "--from", "bank", "--to", payee, "--kind", "payment"]
+        cluster.jangbu("transaction", "pay", f"top-up:{payee}", "--ledger", "eur", *item)
+
+    wallet = cluster.call_api("GET", "/v1/ledgers/eur/accounts/wallet:eve")["account"]
+    assert (wallet["name"], wallet["credits_posted"]) == ("wallet:eve", "500")
+    unnamed = cluster.call_api("GET", f"/v1/accounts/{UNNAMED}")["account"]
+    assert (unnamed.get("name"), unnamed["credits_posted"]) == (None, "500")
+
+
+def assert_old_build_is_refused(cluster: "Cluster") -> None:
+    """Starts the old build on a node's directory, and then the new build, which must find the directory intact."""
+    node = NODES[-1]
+    cluster.jangbu("node", "drain", node)
+    cluster.stop_node(node)
+    refused = run(OLD.directory / "jangbud", "--config", cluster.config_path(node), *SHORT_LOG, code=None)
+    expected = f"the cluster is at version {VERSION_WITH_NAMES}, but this binary supports only up to"
+    assert expected in refused.stdout + refused.stderr
+    cluster.start_node(node, NEW)
+    cluster.repeat_until_success("cluster", "health")
+
+
 def finalize(cluster):
     status = json.loads(cluster.jangbu("upgrade", "status"))
     version = max(node["cluster_version_max"] for node in status["nodes"])
-    cluster.jangbu("upgrade", "finalize")
+    assert status["version_before"] < VERSION_WITH_NAMES <= version
+    finalized = run(*cluster.command("upgrade", "finalize"), "--timeout", "60s", cwd=cluster.directory)
+    assert str(UNNAMED) in finalized.stdout + finalized.stderr
     wait_for(f"cluster version {version} at all nodes", lambda: cluster.lowest("cluster_version") == version)
     print(f"the cluster version was {status['version_before']}, and is {version} after finalize")
 
