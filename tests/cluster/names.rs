@@ -60,6 +60,10 @@ fn payment(from: &str, to: &str) -> Value {
     json!({ "items": [{ "amount": "500", "code": 1, "sources": [{ "account_id": from }], "to": to }] })
 }
 
+fn transfer(debit: &str, credit: &str) -> Value {
+    json!({ "debit_account_id": debit, "credit_account_id": credit, "amount": "1", "ledger": OWN, "code": 1 })
+}
+
 /// A client of one node, over both protocols.
 struct Caller {
     grpc: NodeClient,
@@ -110,7 +114,6 @@ impl Caller {
     async fn probe_account(&self, name: &str) -> Vec<String> {
         let id = AccountId::named(FOREIGN, name).0.to_string();
         let bank = AccountId::named(OWN, "bank").0.to_string();
-        let transfer = |debit: &str, credit: &str| json!({ "debit_account_id": debit, "credit_account_id": credit, "amount": "1", "ledger": OWN, "code": 1 });
         let mut conditional = payment("bank", "wallet:own");
         conditional["conditions"] = json!([{ "account_id": id, "min_balance": "0" }]);
         let mut optional = payment("bank", "wallet:own");

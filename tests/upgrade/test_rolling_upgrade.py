@@ -208,7 +208,7 @@ def assert_names_work(cluster: "Cluster") -> None:
     """Pays a named wallet, and the old build's account in the range of named ids, which has no name."""
     cluster.jangbu("ledger", "apply", "eur.toml")
     for payee in ("wallet:eve", UNNAMED):
-        item = ["--amount", "5.00", "--from", "bank", "--to", payee, "--kind", "payment"]
+        item = ["--amount", "5.00", "--from", "bank", "--to", payee, "--code", 1]
         cluster.jangbu("transaction", "pay", f"top-up:{payee}", "--ledger", "eur", *item)
 
     wallet = cluster.call_api("GET", "/v1/ledgers/eur/accounts/wallet:eve")["account"]

@@ -21,7 +21,6 @@ use usage::Usage;
 
 use super::{
     Books, Violation,
-    chart::NAMING_CLIENT,
     codes::transfer::LOW_DISK_SPACE,
     real_time::Responses,
     records::{transfer_flags as tf, *},
@@ -153,9 +152,6 @@ impl<'a> Checker<'a> {
         let members = part.members;
         let why = if is_disk_low && !self.limits.may_lack_space {
             "a quorum has always had disk space"
-        } else if is_disk_low && call.client == NAMING_CLIENT {
-            // Even a retry may have to open an account, if its first attempt was numeric.
-            return None;
         } else if self.is_retry(call, members) {
             "its outcome was stored before the call began"
         } else if self.may_follow_refusal(call, members) {

@@ -6,7 +6,7 @@
 //! * An opened account has the fields of its kind.
 //! * A step opens only the accounts that it needs, which excludes optional sources and `must_exist` kinds. It may do so
 //!   whatever its response is, even "nothing was done".
-//! * When the ledger executes a named step, all accounts that the step needs are open.
+//! * When the ledger executes a new named step, all accounts that the step needs are open.
 
 use super::{
     Auditor, ReplayItem,
@@ -70,9 +70,10 @@ impl Auditor<'_> {
         })
     }
 
-    /// Checks that the model has the accounts of a group that `call` has sent, if it was sent with names.
+    /// Checks that the model has the accounts of a group that `call` has sent, if it was sent with names. A stored
+    /// result needs no accounts, so a node returns it even if a limit prevents their opening.
     pub(super) fn check_accounts_are_open(&mut self, call: usize, members: &[Step]) {
-        if self.history[call].client != NAMING_CLIENT {
+        if self.history[call].client != NAMING_CLIENT || !self.model.is_undecided(members) {
             return;
         }
         if let Some(id) = needed_accounts(members).into_iter().find(|id| self.model.account(id.0).is_none()) {

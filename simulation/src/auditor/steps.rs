@@ -67,7 +67,6 @@ impl<'a> Auditor<'a> {
 
     /// Replays an answered group, whose first nanosecond is `now`.
     fn replay_group(&mut self, now: u64, call: usize, members: &[Step], results: &[StepResult]) {
-        self.check_accounts_are_open(call, members);
         // The response may show what an unanswered attempt has stored, which the model must learn first.
         if let Some(refusal) = results[0].refusal {
             let keys = Vec::from_iter(members.iter().map(Step::key));
@@ -84,6 +83,7 @@ impl<'a> Auditor<'a> {
             self.model.assume_given_up_at(members[0].transaction, timestamp);
         }
 
+        self.check_accounts_are_open(call, members);
         let mut expected = self.model.create_group(now, members);
         for (member, result) in members.iter().zip(&mut expected) {
             if !member.include_legs {
