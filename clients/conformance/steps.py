@@ -101,6 +101,7 @@ def refusal(given):
 def result(step, given):
     """Returns a step's result as a node sends it, with the fields that the script gives."""
     fields = {"ledger": NAMED_LEDGER, **key_of(step), **given}
+    fields.pop("ledger_name", None)  # a result has only the number of its ledger
     fields["items"] = [{"name": name, "amount": amount} for name, amount in fields.pop("amounts", {}).items()]
     if "refusal" in fields:
         fields["refusal"] = refusal(fields["refusal"])
