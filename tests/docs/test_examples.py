@@ -8,19 +8,21 @@ from documents import commands, running
 from harness import ROOT
 
 
-def as_script(page, python_file):
-    """Returns a page's commands. In the place of the page's Python, a command saves that code as the reader would."""
+def as_script(page, **files):
+    """Returns a page's commands. In the place of each block of Python or TOML, a command saves that block as the reader
+    would. `files` has the file's name for each language.
+    """
 
     def save(block):
-        return f"```sh\nprintf %s {shlex.quote(block[1])} >{python_file}\n```"
+        return f"```sh\nprintf %s {shlex.quote(block[2])} >{files[block[1]]}\n```"
 
-    return commands(re.sub(r"^```python\n(.*?)^```", save, page, flags=re.M | re.S))
+    return commands(re.sub(r"^```(python|toml)\n(.*?)^```", save, page, flags=re.M | re.S))
 
 
 class Examples(unittest.TestCase):
     def test_the_tutorial_prints_its_balances(self):
         page = (ROOT / "docs/start.md").read_text("utf-8")
-        script = as_script(page, python_file="pay.py")
+        script = as_script(page, python="pay.py", toml="eur.toml")
         stop = "cd jangbu-tutorial && jangbu dev stop --remove"
         with running(script, stop, PYTHONPATH=str(ROOT / "clients/python/src")) as shell:
             output = shell.finish()
@@ -34,11 +36,14 @@ class Examples(unittest.TestCase):
 
     def test_the_readme_pays_once_across_a_failover(self):
         page = (ROOT / "README.md").read_text("utf-8")
-        with running(commands(page), "jangbu dev stop --remove") as shell:
+        # The reader is in a clone of the repository.
+        script = f"ln -s {shlex.quote(str(ROOT / 'clients'))} .\n" + as_script(page, python="order.py", toml="eur.toml")
+        with running(script, "jangbu dev stop --remove") as shell:
             output = shell.finish()
 
         payments = "\n".join(line for line in output.splitlines() if "top-up-1" in line)
         self.assertEqual(re.findall(r"\b(created|exists)\b", payments), ["created", "exists"], output)
+        self.assertIn("3800", output.splitlines())
 
     def test_the_rust_readme_shows_the_example_that_is_compiled(self):
         page = (ROOT / "clients/rust/README.md").read_text("utf-8")
