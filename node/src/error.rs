@@ -48,7 +48,8 @@ pub enum CallError {
     /// The calling node isn't a member of this node's cluster. The notice tells the caller whether it must stop.
     #[error("{message}")]
     PeerRefused { reason: Reason, message: String, notice: Box<StopNotice> },
-    /// The cluster's state doesn't allow an operator's action, or a write has reached a limit. Nothing was done.
+    /// The cluster's state doesn't allow an operator's action or a name, or a write has reached a limit. Nothing was
+    /// done.
     #[error("{message}")]
     Precondition { reason: Reason, message: String },
     /// A read of change events starts behind an event that the cluster doesn't have.

@@ -67,6 +67,9 @@ pub const OPERATIONS: &[Operation] = &[
     QUERY_ACCOUNTS,
     QUERY_TRANSFERS,
     GET_CHANGE_EVENTS,
+    GET_NAMED_ACCOUNT,
+    OPEN_NAMED_ACCOUNT,
+    LIST_LEDGERS,
 ];
 
 /// This operation shares its metric with [`CREATE_TRANSFERS`], so that dashboards and alerts see all payments.
@@ -227,6 +230,35 @@ pub const GET_CHANGE_EVENTS: Operation = Operation {
     metric: "get_change_events",
 };
 
+pub const GET_NAMED_ACCOUNT: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetNamedAccount",
+    routes: &[Route {
+        method: "GET",
+        path: "/v1/ledgers/{ledger}/accounts/{name}",
+        endpoint: Endpoint::GetNamedAccount,
+    }],
+    roles: READ,
+    metric: "get_named_account",
+};
+
+pub const OPEN_NAMED_ACCOUNT: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/OpenNamedAccount",
+    routes: &[Route {
+        method: "PUT",
+        path: "/v1/ledgers/{ledger}/accounts/{name}",
+        endpoint: Endpoint::OpenNamedAccount,
+    }],
+    roles: WRITE,
+    metric: "open_named_account",
+};
+
+pub const LIST_LEDGERS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/ListLedgers",
+    routes: &[Route { method: "GET", path: "/v1/ledgers", endpoint: Endpoint::ListLedgers }],
+    roles: READ,
+    metric: "list_ledgers",
+};
+
 /// Selects the code in `api/http/operations.rs` that decodes a route's request and encodes its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
@@ -248,6 +280,9 @@ pub enum Endpoint {
     QueryAccounts,
     QueryTransfers,
     GetChangeEvents,
+    GetNamedAccount,
+    OpenNamedAccount,
+    ListLedgers,
     /// The OpenAPI document.
     Document,
     /// The page that displays the OpenAPI document.
@@ -271,7 +306,7 @@ impl Endpoint {
 
     /// Returns whether the body may be left out, in which case the request needs no content type.
     pub fn is_body_optional(self) -> bool {
-        self == Self::CreateStep(StepEndpoint::Void)
+        matches!(self, Self::CreateStep(StepEndpoint::Void) | Self::OpenNamedAccount)
     }
 
     pub fn is_write(self) -> bool {
@@ -283,6 +318,7 @@ impl Endpoint {
                 | Self::CreateTransfers
                 | Self::CreateStep(_)
                 | Self::CreateSteps
+                | Self::OpenNamedAccount
         )
     }
 }

@@ -47,6 +47,7 @@ impl WriteOutcome {
             CallError::Overloaded { .. } | CallError::TenantLookups { .. } => Self::Overloaded,
             CallError::Unavailable { .. } => Self::Unavailable,
             CallError::NotProposed | CallError::OutcomeUnknown { .. } => Self::TimedOut,
+            CallError::Precondition { reason: reason::WRONG_VERSION | reason::REFUSED, .. } => Self::Invalid,
             CallError::Precondition { reason, .. } => Self::of_limit(reason),
             CallError::Denied { .. } | CallError::PeerRefused { .. } => Self::Denied,
             CallError::Malformed(_) | CallError::HistoryChanged { .. } => Self::Invalid,

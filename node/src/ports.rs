@@ -169,7 +169,7 @@ impl Listeners {
         let peer = peer_server(process, group, operator);
 
         spawn_peer_port(process, group, peer, self.peer);
-        spawn_client_port(process, client, self.client);
+        spawn_client_port(process, group, client, self.client);
         if let Some(listener) = self.api {
             let service = LedgerService::new(process, group);
             let api = Arc::new(HttpApi { process: process.clone(), service, gate });
@@ -197,11 +197,12 @@ fn spawn_peer_port(process: &Process, group: &Group, server: Server, listener: L
 }
 
 /// Serves gRPC clients until the clients' tasks are stopped, and then lets their calls finish.
-fn spawn_client_port(process: &Process, server: Server, listener: Listener) {
+fn spawn_client_port(process: &Process, group: &Group, server: Server, listener: Listener) {
     let stop = process.clients.stop.clone();
     let grace = process.config.limits.drain_max();
     let settings = settings_of_clients(process);
-    let refusal = LedgerRefusal::new(process.concurrency.clone(), &process.metrics);
+    let state = group.state.clone();
+    let refusal = LedgerRefusal::new(process.concurrency.clone(), &process.metrics, move || state.charts());
     let server = server.with_gate(handshake_gate(process, ClientPort::Grpc));
     let listener = listener.with_early_refusal(refusal, settings.streams_max);
     process.clients.spawn_to_end(async move {

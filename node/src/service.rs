@@ -16,6 +16,9 @@
 
 mod change_events;
 mod event_status;
+mod ledgers;
+mod naming;
+mod opening;
 mod repeated_chain;
 mod single_transfer;
 mod transactions;
@@ -36,7 +39,10 @@ use jangbu_proto::{
 use jangbu_raft_store::{Page, Read, StateReader, StoreError, blocking::READ_THREADS};
 use tokio_util::sync::CancellationToken;
 
-pub use self::{event_status::EventStatus, single_transfer::CreatedTransfer, transactions::CreatedSteps};
+pub use self::{
+    event_status::EventStatus, ledgers::Resolved, naming::Namer, single_transfer::CreatedTransfer,
+    transactions::CreatedSteps,
+};
 pub use crate::call::CallContext;
 use crate::{
     authorization::Authorization,

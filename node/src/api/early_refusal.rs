@@ -9,8 +9,10 @@ use std::{
 };
 
 use jangbu_proto::{
+    chart::Charts,
     convert,
     jangbu::v1,
+    names::Resolver,
     request::{PackedRequest, Priority},
 };
 use jangbu_raft_store::panics::poisoned;
@@ -59,6 +61,8 @@ const PATHS: [&str; 11] = [
 
 pub struct LedgerRefusal {
     limit: Arc<ConcurrencyLimit>,
+    /// Returns the present declarations, which the weighing of named steps needs.
+    charts: Box<dyn Fn() -> Arc<Charts> + Send + Sync>,
     /// The counter of the writes that were refused for overload.
     overloaded_writes: Counter,
     /// The latest refusal, encoded. It changes ten times a second.
@@ -66,9 +70,13 @@ pub struct LedgerRefusal {
 }
 
 impl LedgerRefusal {
-    pub fn new(limit: Arc<ConcurrencyLimit>, metrics: &Metrics) -> Arc<Self> {
+    pub fn new(
+        limit: Arc<ConcurrencyLimit>,
+        metrics: &Metrics,
+        charts: impl Fn() -> Arc<Charts> + Send + Sync + 'static,
+    ) -> Arc<Self> {
         let overloaded_writes = metrics.outcomes.write_requests(WriteOutcome::Overloaded);
-        Arc::new(Self { limit, overloaded_writes, latest: Mutex::default() })
+        Arc::new(Self { limit, charts: Box::new(charts), overloaded_writes, latest: Mutex::default() })
     }
 
     /// Returns the encoded response for a refusal, and reuses the previous one while the refusal is the same.
@@ -94,7 +102,7 @@ impl EarlyRefusal for LedgerRefusal {
 
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
         let is_in_vain = call.is_late || call.is_connection_full;
-        let reserved = match demand_of(call) {
+        let reserved = match demand_of(call, &*self.charts) {
             Some(demand) if is_in_vain && !demand.is_post_or_void() => Err(self.limit.refuse(demand.class_name())),
             // A batch may wait for capacity, which only the service can do.
             Some(demand) if demand.is_batch() => return Verdict::Pass,
@@ -120,9 +128,9 @@ impl EarlyRefusal for LedgerRefusal {
 
 /// Returns the capacity that a call needs. Returns `None` in three cases:
 /// * The message isn't at hand, as when it is long. Receiving a long message costs little beside its work.
-/// * The message is malformed. The service will say why.
+/// * The message is malformed, or has a name that can't be resolved here. The service will decide.
 /// * The connection is anonymous. It must neither reserve capacity nor prolong an overload.
-fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
+fn demand_of(call: &EarlyCall<'_>, charts: &dyn Fn() -> Arc<Charts>) -> Option<Demand> {
     call.client.identity()?;
     let message = call.message?;
     let scope = Scope::from_key(call.client.tenant());
@@ -151,7 +159,10 @@ fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
         }
         CREATE_TRANSACTION_STEPS => {
             let request = v1::CreateTransactionStepsRequest::decode(message).ok()?;
-            let steps = convert::steps(&request).ok()?;
+            // A connection knows only the first ledger of its tenant. Other tenants' names must not affect the verdict.
+            let first_ledger = [call.client.tenant()];
+            let granted = matches!(scope, Scope::Tenant(_)).then_some(&first_ledger[..]);
+            let steps = convert::named_steps(&request, &mut Resolver::new(&charts(), granted)).ok()?;
             Some(Demand::write(&PackedRequest::of_steps(&steps).ok()?, scope))
         }
         GET_TRANSACTION => {
@@ -187,14 +198,15 @@ mod tests {
 
     fn demand(client: &ConnectionInfo, path: &str, message: &[u8]) -> Option<Demand> {
         let path = PATHS.iter().position(|known| *known == path).expect("it may be refused early");
-        demand_of(&EarlyCall {
+        let call = EarlyCall {
             client,
             path,
             message: Some(message),
             is_message_missing: false,
             is_late: false,
             is_connection_full: false,
-        })
+        };
+        demand_of(&call, &Arc::<Charts>::default)
     }
 
     #[test]
@@ -216,7 +228,7 @@ mod tests {
     fn a_call_without_its_message_is_refused_only_on_a_full_connection() {
         let metrics = Metrics::new(1);
         let limit = ConcurrencyLimit::new(None, crate::Environment::production().entropy, metrics.clone());
-        let refusal = LedgerRefusal::new(limit, &metrics);
+        let refusal = LedgerRefusal::new(limit, &metrics, Arc::default);
         let client = &connection(700);
         for (is_connection_full, is_message_missing) in [(false, true), (true, false), (true, true)] {
             let call =

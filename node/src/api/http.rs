@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use self::{
     operations::{
         Call,
-        transactions::{TransactionPath, name_in_path},
+        transactions::{LedgerPath, name_in_path},
     },
     parameters::Parameters,
     problem::Problem,
@@ -74,7 +74,7 @@ struct Accepted {
     caller: Authorization,
     tracked: TrackedCall,
     id: u128,
-    transaction: TransactionPath,
+    path: LedgerPath,
     parameters: Parameters,
     deadline: Instant,
 }
@@ -106,14 +106,14 @@ impl HttpApi {
     /// Checks a request's head, reads its body, and runs its operation with metrics and a trace.
     #[expect(clippy::result_large_err, reason = "the only caller turns the problem into a response immediately")]
     async fn respond(&self, head: &Parts, body: RequestBody) -> Result<Response<Bytes>, Problem> {
-        let Accepted { operation, endpoint, caller, tracked, id, transaction, parameters, deadline } =
-            match self.accept(head) {
-                Ok(accepted) => accepted,
-                Err(refusal) => {
-                    body.discard().await;
-                    return Err(*refusal);
-                }
-            };
+        let Accepted { operation, endpoint, caller, tracked, id, path, parameters, deadline } = match self.accept(head)
+        {
+            Ok(accepted) => accepted,
+            Err(refusal) => {
+                body.discard().await;
+                return Err(*refusal);
+            }
+        };
         let body = if endpoint.has_body() {
             body.read(self.process.config.limits.message_bytes_max).await?
         } else {
@@ -135,7 +135,7 @@ impl HttpApi {
             tracked: tracked.clone(),
             waits_for_capacity: head.version < Version::HTTP_2,
         };
-        let call = Call { endpoint, context, id, transaction, parameters, body };
+        let call = Call { endpoint, context, id, path, parameters, body };
         let answer = operations::answer(&self.service, call).await;
         measured.end(&answer, span_error);
         tracked.end(&answer);
@@ -152,7 +152,7 @@ impl HttpApi {
         let tracked = self.gate.outcomes.track(&caller, !operation.is_read());
         let id = placeholders.id.map(parse_id).transpose();
         let id = id.map_err(|reason| Problem::from(Malformed::new("id", reason)))?;
-        let transaction = TransactionPath::parse(&placeholders).map_err(Problem::from)?;
+        let path = LedgerPath::parse(&placeholders).map_err(Problem::from)?;
         request_id(&head.headers).map_err(Problem::from)?;
         let mut parameters = Parameters::of(&head.uri).map_err(Problem::from)?;
         let timeout = parameters.duration("timeout").map_err(Problem::from)?;
@@ -166,16 +166,7 @@ impl HttpApi {
             tracked.fail(&error);
             return Err(Problem::from(error).into());
         }
-        Ok(Accepted {
-            operation,
-            endpoint,
-            caller,
-            tracked,
-            id: id.unwrap_or_default(),
-            transaction,
-            parameters,
-            deadline,
-        })
+        Ok(Accepted { operation, endpoint, caller, tracked, id: id.unwrap_or_default(), path, parameters, deadline })
     }
 
     fn authorize(

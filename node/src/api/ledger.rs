@@ -3,6 +3,7 @@
 //! Not here: what the operations do (`service.rs`), the streams (`ledger/submit.rs`, `ledger/histories.rs`).
 
 mod histories;
+mod names;
 mod submit;
 
 use std::{sync::Arc, time::Duration};
@@ -10,13 +11,16 @@ use std::{sync::Arc, time::Duration};
 use futures_util::stream::BoxStream;
 use jangbu_ledger::{AccountId, TransferId};
 use jangbu_proto::{
+    Malformed,
     convert::{self, consistency},
     jangbu::v1::{self, ledger_server::Ledger},
+    names::NamedAccount,
 };
 use jangbu_transport::ConnectionInfo;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
+use self::names::AddNames;
 use super::{
     authentication::authorization_of,
     deadline,
@@ -29,7 +33,7 @@ use crate::{
     operations::{self, Operation},
     outcomes::{Outcomes, TrackedCall},
     process::Process,
-    service::{CallContext, Created, CreatedSteps, CreatedTransfer, LedgerService},
+    service::{CallContext, Created, CreatedSteps, CreatedTransfer, LedgerService, Resolved},
     traces::Parent,
 };
 
@@ -92,10 +96,8 @@ impl Ledger for LedgerApi {
         &self,
         request: Request<v1::CreateTransactionStepsRequest>,
     ) -> Result<Response<v1::CreateTransactionStepsReply>, Status> {
-        let work = async |call: CallContext, asked: v1::CreateTransactionStepsRequest| {
-            let steps = converted(asked, convert::steps)?;
-            self.service.create_steps(&call, &steps).await.map(steps_reply)
-        };
+        let work =
+            async |call: CallContext, asked: v1::CreateTransactionStepsRequest| self.create_steps(&call, asked).await;
         self.answer(&operations::CREATE_TRANSACTION_STEPS, request, work).await
     }
 
@@ -106,10 +108,50 @@ impl Ledger for LedgerApi {
         let work = async |call: CallContext, asked: v1::GetTransactionRequest| {
             let consistency = consistency(asked.read.as_ref())?;
             let id = convert::name_from_wire("transaction_id", &asked.transaction_id)?;
-            let (at, lookup) = self.service.get_transaction(&call, consistency, asked.ledger, id, asked.cursor).await?;
-            Ok(convert::transaction_reply(at.into(), &lookup))
+            let ledger = self.service.resolve_ledger(&call, "ledger_name", asked.ledger, &asked.ledger_name).await?;
+            let (at, lookup) = self.service.get_transaction(&call, consistency, ledger, id, asked.cursor).await?;
+            Ok(self.with_names(&call.caller, convert::transaction_reply(at.into(), &lookup)))
         };
         self.answer(&operations::GET_TRANSACTION, request, work).await
+    }
+
+    async fn list_ledgers(
+        &self,
+        request: Request<v1::ListLedgersRequest>,
+    ) -> Result<Response<v1::ListLedgersReply>, Status> {
+        let work = async |call: CallContext, asked: v1::ListLedgersRequest| {
+            let (at, ledgers) = self.service.list_ledgers(&call, consistency(asked.read.as_ref())?).await?;
+            Ok(v1::ListLedgersReply { read_at: Some(at.into()), ledgers })
+        };
+        self.answer(&operations::LIST_LEDGERS, request, work).await
+    }
+
+    async fn get_named_account(
+        &self,
+        request: Request<v1::GetNamedAccountRequest>,
+    ) -> Result<Response<v1::GetNamedAccountReply>, Status> {
+        let work = async |call: CallContext, asked: v1::GetNamedAccountRequest| {
+            let consistency = consistency(asked.read.as_ref())?;
+            let named = self.resolve_account(&call, asked.account).await?;
+            let (at, account) = self.service.get_named_account(&call, consistency, &named).await?;
+            let account = Some(convert::account_to_wire(&account));
+            Ok(self.with_names(&call.caller, v1::GetNamedAccountReply { read_at: Some(at.into()), account }))
+        };
+        self.answer(&operations::GET_NAMED_ACCOUNT, request, work).await
+    }
+
+    async fn open_named_account(
+        &self,
+        request: Request<v1::OpenNamedAccountRequest>,
+    ) -> Result<Response<v1::OpenNamedAccountReply>, Status> {
+        let work = async |call: CallContext, asked: v1::OpenNamedAccountRequest| {
+            let named = self.resolve_account(&call, asked.account).await?;
+            let created = self.service.open_named_account(&call, &named).await?;
+            let mut reply = convert::create_accounts_reply(applied_at(&created), &created.reply);
+            let account_id = convert::u128_to_wire(named.id.0);
+            Ok(v1::OpenNamedAccountReply { applied_at: reply.applied_at, result: reply.results.pop(), account_id })
+        };
+        self.answer(&operations::OPEN_NAMED_ACCOUNT, request, work).await
     }
 
     async fn lookup_accounts(
@@ -119,7 +161,7 @@ impl Ledger for LedgerApi {
         let work = async |call: CallContext, asked: v1::LookupAccountsRequest| {
             let ids = convert::ids(&asked.ids)?.into_iter().map(AccountId).collect();
             let (at, accounts) = self.service.lookup_accounts(&call, consistency(asked.read.as_ref())?, ids).await?;
-            Ok(convert::lookup_accounts_reply(at.into(), &accounts))
+            Ok(self.with_names(&call.caller, convert::lookup_accounts_reply(at.into(), &accounts)))
         };
         self.answer(&operations::LOOKUP_ACCOUNTS, request, work).await
     }
@@ -132,7 +174,7 @@ impl Ledger for LedgerApi {
             let consistency = consistency(asked.read.as_ref())?;
             let ids = convert::ids(&asked.ids)?.into_iter().map(TransferId).collect();
             let (at, transfers) = self.service.lookup_transfers(&call, consistency, ids).await?;
-            Ok(convert::lookup_transfers_reply(at.into(), &transfers))
+            Ok(self.with_names(&call.caller, convert::lookup_transfers_reply(at.into(), &transfers)))
         };
         self.answer(&operations::LOOKUP_TRANSFERS, request, work).await
     }
@@ -145,7 +187,7 @@ impl Ledger for LedgerApi {
             let consistency = consistency(asked.read.as_ref())?;
             let ids = convert::ids(&asked.ids)?.into_iter().map(TransferId).collect();
             let (at, refusals) = self.service.lookup_refusals(&call, consistency, ids).await?;
-            Ok(convert::refusals_reply(at.into(), &refusals))
+            Ok(self.with_names(&call.caller, convert::refusals_reply(at.into(), &refusals)))
         };
         self.answer(&operations::LOOKUP_REFUSALS, request, work).await
     }
@@ -158,7 +200,7 @@ impl Ledger for LedgerApi {
             let consistency = consistency(asked.read.as_ref())?;
             let id = TransferId(convert::u128_from_wire(&asked.id));
             let (at, found) = self.service.get_transfer(&call, consistency, id).await?;
-            Ok(convert::transfer_details_reply(at.into(), found))
+            Ok(self.with_names(&call.caller, convert::transfer_details_reply(at.into(), found)))
         };
         self.answer(&operations::GET_TRANSFER, request, work).await
     }
@@ -172,7 +214,10 @@ impl Ledger for LedgerApi {
             let consistency = consistency(asked.read.as_ref())?;
             let (at, page) = self.service.get_account_transfers(&call, consistency, filter).await?;
             Ok(match page {
-                Some(page) => convert::account_transfers_reply(at.into(), &page.items, page.scanned_to),
+                Some(page) => self.with_names(
+                    &call.caller,
+                    convert::account_transfers_reply(at.into(), &page.items, page.scanned_to),
+                ),
                 None => v1::GetAccountTransfersReply {
                     read_at: Some(at.into()),
                     account_found: false,
@@ -200,7 +245,9 @@ impl Ledger for LedgerApi {
             let consistency = consistency(asked.read.as_ref())?;
             let (at, page) = self.service.get_statement(&call, consistency, filter).await?;
             Ok(match page {
-                Some(page) => convert::statement_reply(at.into(), &page.items, page.scanned_to),
+                Some(page) => {
+                    self.with_names(&call.caller, convert::statement_reply(at.into(), &page.items, page.scanned_to))
+                }
                 None => v1::GetStatementReply { read_at: Some(at.into()), account_found: false, ..Default::default() },
             })
         };
@@ -245,7 +292,7 @@ impl Ledger for LedgerApi {
         let work = async |call: CallContext, asked: v1::QueryAccountsRequest| {
             let filter = convert::query_filter(asked.filter.as_ref())?;
             let (at, accounts) = self.service.query_accounts(&call, consistency(asked.read.as_ref())?, filter).await?;
-            Ok(convert::query_accounts_reply(at.into(), &accounts))
+            Ok(self.with_names(&call.caller, convert::query_accounts_reply(at.into(), &accounts)))
         };
         self.answer(&operations::QUERY_ACCOUNTS, request, work).await
     }
@@ -257,7 +304,7 @@ impl Ledger for LedgerApi {
         let work = async |call: CallContext, asked: v1::QueryTransfersRequest| {
             let filter = convert::query_filter(asked.filter.as_ref())?;
             let (at, page) = self.service.query_transfers(&call, consistency(asked.read.as_ref())?, filter).await?;
-            Ok(convert::query_transfers_reply(at.into(), &page.items, page.scanned_to))
+            Ok(self.with_names(&call.caller, convert::query_transfers_reply(at.into(), &page.items, page.scanned_to)))
         };
         self.answer(&operations::QUERY_TRANSFERS, request, work).await
     }
@@ -270,8 +317,9 @@ impl Ledger for LedgerApi {
             let filter = convert::change_events_filter(asked.filter.as_ref())?;
             let consistency = consistency(asked.read.as_ref())?;
             let wait = Duration::from_millis(asked.wait_ms.into());
+            let caller = call.caller.clone();
             let (at, page) = self.service.get_change_events(call, consistency, filter, wait).await?;
-            Ok(convert::change_events_reply(at.into(), &page))
+            Ok(self.with_names(&caller, convert::change_events_reply(at.into(), &page)))
         };
         self.answer(&operations::GET_CHANGE_EVENTS, request, work).await
     }
@@ -291,6 +339,35 @@ fn converted<M, T>(message: M, convert: impl FnOnce(&M) -> T) -> T {
 }
 
 impl LedgerApi {
+    /// Books the steps of a unary call, or of a request on the `Submit` stream.
+    async fn create_steps(
+        &self,
+        call: &CallContext,
+        request: v1::CreateTransactionStepsRequest,
+    ) -> Result<v1::CreateTransactionStepsReply, CallError> {
+        let Resolved { value: steps, accounts } = self.service.resolve(call, request, convert::named_steps).await?;
+        let mut reply = steps_reply(self.service.create_named_steps(call, &steps, &accounts).await?);
+        reply.add_names(&mut self.service.namer(&call.caller, &accounts));
+        Ok(reply)
+    }
+
+    async fn resolve_account(
+        &self,
+        call: &CallContext,
+        account: Option<v1::NamedAccount>,
+    ) -> Result<NamedAccount, CallError> {
+        let account = account.ok_or_else(|| Malformed::new("account", "is missing"))?;
+        self.service.resolve_account(call, "ledger_name", account).await.map_err(|error| match error {
+            CallError::Malformed(malformed) => malformed.within("account").into(),
+            error => error,
+        })
+    }
+
+    fn with_names<R: AddNames>(&self, caller: &Authorization, mut reply: R) -> R {
+        reply.add_names(&mut self.service.namer(caller, &[]));
+        reply
+    }
+
     /// Runs one unary call: gives `work` the caller and the deadline, and records the call in metrics and traces.
     async fn answer<Q, A>(
         &self,

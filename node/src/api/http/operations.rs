@@ -7,6 +7,8 @@
 //!
 //! Not here: what the operations do (`service.rs`), the records' JSON (`proto::json`).
 
+mod ledgers;
+mod names;
 pub mod transactions;
 
 use bytes::Bytes;
@@ -20,13 +22,13 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     Malformed,
-    convert::{Consistency, Refusal, TransferDetails},
+    convert::{Consistency, TransferDetails},
     json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, PendingView, TransferView, difference},
     request::PackedRequest,
 };
 use serde::Serialize;
 
-use self::transactions::TransactionPath;
+use self::transactions::LedgerPath;
 use super::{
     parameters::{Parameters, Window},
     problem::Problem,
@@ -47,8 +49,8 @@ pub struct Call {
     pub context: CallContext,
     /// The id in the request's path. It is 0, and unused, if the route has no id.
     pub id: u128,
-    /// The transaction in the request's path. It is empty, and unused, if the route names no transaction.
-    pub transaction: TransactionPath,
+    /// The ledger in the request's path, and what follows it. It is empty, and unused, if the route has no ledger.
+    pub path: LedgerPath,
     pub parameters: Parameters,
     pub body: Bytes,
 }
@@ -57,7 +59,7 @@ type Answer = Result<Response<Bytes>, CallError>;
 
 /// Runs the operation of a call's endpoint, and encodes the response. May block on a quorum or on the disk.
 pub async fn answer(service: &LedgerService, call: Call) -> Answer {
-    let Call { endpoint, context, id, transaction, parameters, body } = call;
+    let Call { endpoint, context, id, path, parameters, body } = call;
     match endpoint {
         Endpoint::CreateAccount => {
             parameters.end()?;
@@ -84,31 +86,42 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
         // These futures are boxed, so that other calls don't carry their state.
         Endpoint::CreateStep(step) => {
             parameters.end()?;
-            Box::pin(transactions::create_step(service, &context, step, transaction, body)).await
+            Box::pin(transactions::create_step(service, &context, step, path, body)).await
         }
         Endpoint::CreateSteps => {
             parameters.end()?;
             Box::pin(transactions::create_steps(service, &context, body)).await
         }
-        Endpoint::GetTransaction => {
-            Box::pin(transactions::get_transaction(service, &context, parameters, transaction)).await
+        Endpoint::GetTransaction => Box::pin(transactions::get_transaction(service, &context, parameters, path)).await,
+        Endpoint::ListLedgers => Box::pin(ledgers::list_ledgers(service, &context, parameters)).await,
+        Endpoint::GetNamedAccount => Box::pin(ledgers::get_named_account(service, &context, parameters, path)).await,
+        Endpoint::OpenNamedAccount => {
+            parameters.end()?;
+            Box::pin(ledgers::open_named_account(service, &context, path, &body)).await
         }
         Endpoint::GetAccount => get_account(service, &context, parameters, id).await,
         Endpoint::GetTransfer => get_transfer(service, &context, parameters, id).await,
         Endpoint::LookupAccounts => {
             let (consistency, ids) = decode_lookup(parameters, body, AccountId)?;
             let (at, accounts) = service.lookup_accounts(&context, consistency, ids).await?;
-            Ok(ok(&Accounts { accounts: views(&accounts), next: None, read_at: at.into() }))
+            let accounts = service.namer(&context.caller, &[]).account_views(&accounts);
+            Ok(ok(&Accounts { accounts, next: None, read_at: at.into() }))
         }
         Endpoint::LookupTransfers => {
             let (consistency, ids) = decode_lookup(parameters, body, TransferId)?;
             let (at, transfers) = service.lookup_transfers(&context, consistency, ids).await?;
-            Ok(ok(&Transfers::<TransferView> { transfers: views(&transfers), next: None, read_at: at.into() }))
+            let transfers = service.namer(&context.caller, &[]).transfer_views(&transfers);
+            Ok(ok(&Transfers { transfers, next: None, read_at: at.into() }))
         }
         Endpoint::LookupRefusals => {
             let (consistency, ids) = decode_lookup(parameters, body, TransferId)?;
             let (at, refusals) = service.lookup_refusals(&context, consistency, ids).await?;
-            Ok(ok(&Transfers::<RefusalView> { transfers: views(&refusals), next: None, read_at: at.into() }))
+            let mut namer = service.namer(&context.caller, &[]);
+            let views = refusals.iter().map(|refusal| RefusalView {
+                transfer: namer.transfer_view(&refusal.transfer),
+                status: refusal.status.name(),
+            });
+            Ok(ok(&Transfers { transfers: views.collect(), next: None, read_at: at.into() }))
         }
         Endpoint::GetStatement => get_statement(service, &context, parameters, id).await,
         Endpoint::GetAccountBalances => get_balances(service, &context, parameters, id).await,
@@ -249,17 +262,21 @@ async fn create_many(service: &LedgerService, call: &CallContext, request: Packe
     Ok(Problem::all_refused(cause).with(&created).into_response())
 }
 
+#[derive(Serialize)]
+struct FoundAccount {
+    account: AccountView,
+    read_at: ReadAtView,
+}
+
 async fn get_account(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
-    #[derive(Serialize)]
-    struct Found {
-        account: AccountView,
-        read_at: ReadAtView,
-    }
     let consistency = parameters.consistency()?;
     parameters.end()?;
     let (at, accounts) = service.lookup_accounts(call, consistency, vec![AccountId(id)]).await?;
     Ok(match accounts.first() {
-        Some(account) => ok(&Found { account: account.into(), read_at: at.into() }),
+        Some(account) => {
+            let account = service.namer(&call.caller, &[]).account_view(account);
+            ok(&FoundAccount { account, read_at: at.into() })
+        }
         None => absent("account", id, at),
     })
 }
@@ -287,10 +304,12 @@ async fn get_transfer(service: &LedgerService, call: &CallContext, mut parameter
     };
 
     let pending = outcome.map(|outcome| PendingView::new(&transfer, &outcome));
-    let mut found = Found { transfer: (&transfer).into(), pending, refunded: None, refunds: None, read_at: at.into() };
+    let mut namer = service.namer(&call.caller, &[]);
+    let mut found =
+        Found { transfer: namer.transfer_view(&transfer), pending, refunded: None, refunds: None, read_at: at.into() };
     if transfer.is_refundable() {
         found.refunded = Some(refunded.to_string());
-        found.refunds = Some(views(&refunds));
+        found.refunds = Some(namer.transfer_views(&refunds));
     }
     Ok(ok(&found))
 }
@@ -325,12 +344,6 @@ struct RefusalView {
     #[serde(flatten)]
     transfer: TransferView,
     status: &'static str,
-}
-
-impl From<&Refusal> for RefusalView {
-    fn from(refusal: &Refusal) -> Self {
-        Self { transfer: (&refusal.transfer).into(), status: refusal.status.name() }
-    }
 }
 
 /// One line of an account's statement.
@@ -381,8 +394,9 @@ async fn get_statement(service: &LedgerService, call: &CallContext, mut paramete
     let Some(page) = page else { return Ok(absent("account", id, at)) };
     let last = page.items.last().map(|(transfer, _)| transfer.timestamp);
     let next = window.next(page.items.len(), last, page.scanned_to);
+    let mut namer = service.namer(&call.caller, &[]);
     let lines = page.items.iter().map(|(transfer, balances)| StatementLine {
-        transfer: transfer.into(),
+        transfer: namer.transfer_view(transfer),
         balance_after: difference(balances.credits_posted.0, balances.debits_posted.0),
     });
     let next = next.map(|timestamp| parameters.next(&window, timestamp));
@@ -468,7 +482,8 @@ async fn query_accounts(service: &LedgerService, call: &CallContext, mut paramet
     let (at, accounts) = service.query_accounts(call, consistency, filter).await?;
     let next = window.next(accounts.len(), accounts.last().map(|account| account.timestamp), 0);
     let next = next.map(|timestamp| parameters.next(&window, timestamp));
-    Ok(ok(&Accounts { accounts: views(&accounts), next, read_at: at.into() }))
+    let accounts = service.namer(&call.caller, &[]).account_views(&accounts);
+    Ok(ok(&Accounts { accounts, next, read_at: at.into() }))
 }
 
 async fn query_transfers(service: &LedgerService, call: &CallContext, mut parameters: Parameters) -> Answer {
@@ -478,7 +493,8 @@ async fn query_transfers(service: &LedgerService, call: &CallContext, mut parame
     let last = page.items.last().map(|transfer| transfer.timestamp);
     let next = window.next(page.items.len(), last, page.scanned_to);
     let next = next.map(|timestamp| parameters.next(&window, timestamp));
-    Ok(ok(&Transfers::<TransferView> { transfers: views(&page.items), next, read_at: at.into() }))
+    let transfers = service.namer(&call.caller, &[]).transfer_views(&page.items);
+    Ok(ok(&Transfers { transfers, next, read_at: at.into() }))
 }
 
 #[derive(Serialize)]
@@ -508,8 +524,10 @@ async fn get_change_events(service: &LedgerService, call: CallContext, mut param
         "timestamp_max" => Malformed::new("until", "must be greater than `after` and less than 2^63"),
         _ => of_parameter(invalid),
     })?;
+    let caller = call.caller.clone();
     let (at, page) = service.get_change_events(call, consistency, filter, wait).await?;
-    let events = views(&page.events);
+    let mut namer = service.namer(&caller, &[]);
+    let events = page.events.iter().map(|event| namer.event_view(event)).collect();
     let cursor = page.cursor.to_string();
     Ok(ok(&ChangeEvents { events, cursor, has_more: page.has_more, read_at: at.into() }))
 }
@@ -553,12 +571,23 @@ mod tests {
         let schemas = &document()["components"]["schemas"];
         let properties = |name: &str| fields(&schemas[name]["properties"]);
         let names = |known: &[&str]| known.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
-        let account = AccountView { author: Some("-".into()), ..AccountView::from(&Account::default()) };
+        let word = || "a".to_owned();
+        let account = AccountView {
+            author: Some("-".into()),
+            ledger_name: word(),
+            name: word(),
+            kind: word(),
+            ..AccountView::from(&Account::default())
+        };
         let transfer = TransferView {
             limit: Some("0".into()),
             closed_until: Some("0".into()),
             effective_at: Some("0".into()),
             leg: Some(Box::default()),
+            ledger_name: word(),
+            kind: word(),
+            debit_account_name: word(),
+            credit_account_name: word(),
             ..TransferView::from(&Transfer::default())
         };
         assert_eq!(properties("NewAccount"), names(json::ACCOUNT_FIELDS));

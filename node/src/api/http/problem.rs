@@ -14,7 +14,7 @@ use http::{
 };
 use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, Name, Step, StepResult, StepStatus, TransactionState};
 use jangbu_proto::{
-    Malformed, explain_result,
+    Malformed, explain_with_name,
     reason::{self, IDS_MAX},
 };
 use jangbu_transport::BodyError;
@@ -112,8 +112,9 @@ fn explanation(status: EventStatus) -> &'static str {
     }
 }
 
-/// Returns a sentence that says why a step had no effect, and how to go on.
-fn step_explanation(result: &StepResult) -> String {
+/// Returns a sentence that says why a step had no effect, and how to go on. `account_name` is the name of the
+/// refusal's account, or is empty.
+fn step_explanation(result: &StepResult, account_name: &str) -> String {
     let Some(refusal) = &result.refusal else {
         if result.booked
             && let Some(state) = result.state
@@ -130,7 +131,7 @@ fn step_explanation(result: &StepResult) -> String {
         }
         return format!("the step was refused: {}", result.status);
     };
-    let mut detail = explain_result(result.status, refusal);
+    let mut detail = explain_with_name(result.status, refusal, account_name);
     match refusal.next_attempt() {
         Some(next) if !refusal.cause.is_final_state() => {
             detail += &format!("; the refusal is stored for attempt {}", refusal.attempt);
@@ -142,7 +143,7 @@ fn step_explanation(result: &StepResult) -> String {
 }
 
 /// Explains why the group of linked steps at the start of `results` had no effect.
-fn group_explanation(results: &[StepResult]) -> String {
+fn group_explanation(results: &[StepResult], account_name: &str) -> String {
     let first = &results[0];
     match first.status {
         StepStatus::ExistsWithDifferentBody => {
@@ -154,7 +155,7 @@ fn group_explanation(results: &[StepResult]) -> String {
         }
         _ => {
             let index = first.refusal.as_ref().and_then(|refusal| refusal.step_index).unwrap_or_default();
-            format!("steps[{index}] and its linked steps: {}", step_explanation(first))
+            format!("steps[{index}] and its linked steps: {}", step_explanation(first, account_name))
         }
     }
 }
@@ -217,15 +218,15 @@ impl Problem {
     }
 
     /// Returns the problem for a step that had no effect.
-    pub fn step_refused(result: &StepResult) -> Self {
-        Self::of_step_status(result.status, step_explanation(result))
+    pub fn step_refused(result: &StepResult, account_name: &str) -> Self {
+        Self::of_step_status(result.status, step_explanation(result, account_name))
     }
 
     /// Returns the problem for a request in which no step had an effect. It explains the first step or group.
-    pub fn all_steps_refused(steps: &[Step], results: &[StepResult]) -> Self {
+    pub fn all_steps_refused(steps: &[Step], results: &[StepResult], account_name: &str) -> Self {
         let explanation = match steps[0].linked {
-            true => group_explanation(results),
-            false => format!("steps[0]: {}", step_explanation(&results[0])),
+            true => group_explanation(results, account_name),
+            false => format!("steps[0]: {}", step_explanation(&results[0], account_name)),
         };
         Self::of_step_status(results[0].status, format!("no step took effect; {explanation}"))
     }
@@ -304,6 +305,10 @@ impl From<CallError> for Problem {
             // Clients retry 429 and 5xx, which is useless until an operator has made room.
             CallError::Precondition { reason: limit @ (reason::QUOTA_EXCEEDED | reason::LOW_DISK_SPACE), .. } => {
                 new(StatusCode::FORBIDDEN, limit, Done::No)
+            }
+            // A retry is useless here too, and 400 is the usual HTTP code for gRPC's FAILED_PRECONDITION.
+            CallError::Precondition { reason: cause @ (reason::WRONG_VERSION | reason::REFUSED), .. } => {
+                new(StatusCode::BAD_REQUEST, cause, Done::No)
             }
             CallError::Unavailable { reason, .. } | CallError::Precondition { reason, .. } => {
                 new(StatusCode::SERVICE_UNAVAILABLE, reason, Done::No).retry_after(UNAVAILABLE_RETRY)

@@ -36,6 +36,7 @@ pub struct Placeholders<'a> {
     pub ledger: Option<&'a str>,
     pub transaction_id: Option<&'a str>,
     pub refund_id: Option<&'a str>,
+    pub name: Option<&'a str>,
 }
 
 /// Why there is no route.
@@ -78,6 +79,7 @@ fn match_path<'a>(template: &str, path: &'a str) -> Option<Placeholders<'a>> {
             "{ledger}" => &mut placeholders.ledger,
             "{transaction_id}" => &mut placeholders.transaction_id,
             "{refund_id}" => &mut placeholders.refund_id,
+            "{name}" => &mut placeholders.name,
             _ if part == expected => continue,
             _ => return None,
         };

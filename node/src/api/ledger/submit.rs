@@ -26,7 +26,7 @@ use jangbu_proto::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Code, Status, Streaming};
 
-use super::{LedgerApi, StreamCaller, applied_at, steps_reply};
+use super::{LedgerApi, StreamCaller, applied_at};
 use crate::{
     api::status::to_status,
     error::{CallError, shutting_down},
@@ -147,10 +147,7 @@ async fn create_steps(
     request: v1::SubmitRequest,
 ) -> Result<Outcome, CallError> {
     let deadline_ms = request.deadline_ms;
-    let work = async |call: CallContext| {
-        let steps = convert::submitted_steps(request)?;
-        api.service.create_steps(&call, &steps).await
-    };
-    let created = api.answer_message(&operations::CREATE_TRANSACTION_STEPS, caller, deadline_ms, work).await?;
-    Ok(Outcome::Steps(steps_reply(created)))
+    let work = async |call: CallContext| api.create_steps(&call, convert::unpack_submitted_steps(request)?).await;
+    let reply = api.answer_message(&operations::CREATE_TRANSACTION_STEPS, caller, deadline_ms, work).await?;
+    Ok(Outcome::Steps(reply))
 }

@@ -8,9 +8,10 @@
 
 use bytes::Bytes;
 use http::StatusCode;
-use jangbu_ledger::{Name, Step, StepResult, StepStatus, TransactionLookup};
+use jangbu_ledger::{Name, StepResult, StepStatus, TransactionLookup};
 use jangbu_proto::{
     Malformed,
+    chart::is_word,
     convert::name_from_wire,
     json::{self, StepRefusalView, StepResultView, StepRoute, TransactionView, parse_number},
 };
@@ -21,29 +22,37 @@ use super::{Answer, ReadAtView, json_response, ok};
 use crate::{
     api::http::{parameters::Parameters, problem::Problem, routes::Placeholders},
     operations::StepEndpoint,
-    service::{CallContext, LedgerService},
+    service::{CallContext, LedgerService, Resolved},
 };
 
-/// The values in the path of a transaction or of one of its steps.
+/// The values in a path below a ledger: that of a transaction, of one of its steps, or of a named account. A value that
+/// the path doesn't have is 0 or empty.
 #[derive(Debug, Default)]
-pub struct TransactionPath {
-    ledger: u32,
+pub struct LedgerPath {
+    pub(super) ledger: u32,
+    pub(super) ledger_name: String,
+    pub(super) account_name: String,
     transaction_id: Name,
-    /// The refund's id is empty in other paths.
     refund_id: Name,
 }
 
-impl TransactionPath {
-    /// Parses the placeholders of a path. All values are empty if the path names no transaction.
+impl LedgerPath {
     pub fn parse(placeholders: &Placeholders<'_>) -> Result<Self, Malformed> {
-        let (Some(ledger), Some(transaction_id)) = (placeholders.ledger, placeholders.transaction_id) else {
-            return Ok(Self::default());
-        };
-        Ok(Self {
-            ledger: parse_number(ledger).map_err(|reason| Malformed::new("ledger", reason))?,
-            transaction_id: name_in_path("transaction_id", transaction_id)?,
-            refund_id: name_in_path("refund_id", placeholders.refund_id.unwrap_or_default())?,
-        })
+        let mut path = Self::default();
+        match placeholders.ledger {
+            None => return Ok(path),
+            Some(name) if is_word(name) => path.ledger_name = name.to_owned(),
+            Some(number) => {
+                let malformed = |reason: String| {
+                    Malformed::new("ledger", format!("{reason}; a ledger's name must match [a-z][a-z0-9_]*"))
+                };
+                path.ledger = parse_number(number).map_err(malformed)?;
+            }
+        }
+        path.account_name = percent_decode_str(placeholders.name.unwrap_or_default()).decode_utf8_lossy().into_owned();
+        path.transaction_id = name_in_path("transaction_id", placeholders.transaction_id.unwrap_or_default())?;
+        path.refund_id = name_in_path("refund_id", placeholders.refund_id.unwrap_or_default())?;
+        Ok(path)
     }
 }
 
@@ -57,7 +66,7 @@ pub(super) async fn create_step(
     service: &LedgerService,
     call: &CallContext,
     endpoint: StepEndpoint,
-    path: TransactionPath,
+    path: LedgerPath,
     body: Bytes,
 ) -> Answer {
     #[derive(Serialize)]
@@ -72,17 +81,20 @@ pub(super) async fn create_step(
         StepEndpoint::Void => StepRoute::Void,
         StepEndpoint::Refund => StepRoute::Refund(path.refund_id),
     };
-    let steps = [json::read_step(path.ledger, path.transaction_id, route, &body)?];
-    // The body is freed before the call waits, because it may be larger than what admission counts.
-    drop(body);
+    let ledger = service.resolve_ledger(call, "ledger", path.ledger, &path.ledger_name).await?;
+    let resolved = service.resolve(call, body, |body, names| {
+        json::read_named_step(ledger, path.transaction_id.clone(), route.clone(), body, names)
+    });
+    let Resolved { value: step, accounts } = resolved.await?;
 
-    let created = service.create_steps(call, &steps).await?;
+    let created = service.create_named_steps(call, std::slice::from_ref(&step), &accounts).await?;
     let result = created.results.first().expect("one step, one result");
-    let view = Created { result: StepResultView::new(&steps[0], result), log_index: created.log_index.to_string() };
+    let result_view = service.namer(&call.caller, &accounts).result_view(&step, result);
+    let view = Created { result: result_view, log_index: created.log_index.to_string() };
     Ok(match result.status {
         StepStatus::Created => json_response(StatusCode::CREATED, &view),
         StepStatus::Exists => ok(&view),
-        _ => Problem::step_refused(result).with(&view).into_response(),
+        _ => Problem::step_refused(result, refused_account_name(&view.result)).with(&view).into_response(),
     })
 }
 
@@ -94,20 +106,26 @@ pub(super) async fn create_steps(service: &LedgerService, call: &CallContext, bo
         refused_count: usize,
         log_index: String,
     }
-    let steps: Vec<Step> = json::read_steps(&body)?;
-    drop(body);
+    let resolved = service.resolve(call, body, |body, names| json::read_named_steps(body, names));
+    let Resolved { value: steps, accounts } = resolved.await?;
 
-    let created = service.create_steps(call, &steps).await?;
+    let created = service.create_named_steps(call, &steps, &accounts).await?;
+    let mut namer = service.namer(&call.caller, &accounts);
     let is_refused = |result: &&StepResult| !matches!(result.status, StepStatus::Created | StepStatus::Exists);
     let view = Created {
-        results: steps.iter().zip(&created.results).map(|(step, result)| StepResultView::new(step, result)).collect(),
+        results: steps.iter().zip(&created.results).map(|(step, result)| namer.result_view(step, result)).collect(),
         refused_count: created.results.iter().filter(is_refused).count(),
         log_index: created.log_index.to_string(),
     };
     if view.refused_count < steps.len() {
         return Ok(ok(&view));
     }
-    Ok(Problem::all_steps_refused(&steps, &created.results).with(&view).into_response())
+    let problem = Problem::all_steps_refused(&steps, &created.results, refused_account_name(&view.results[0]));
+    Ok(problem.with(&view).into_response())
+}
+
+fn refused_account_name(result: &StepResultView) -> &str {
+    result.refusal.as_ref().map_or("", |refusal| refusal.account_name.as_str())
 }
 
 /// Responds with a page of a transaction, or with 404 and the latest refusal under its id.
@@ -115,7 +133,7 @@ pub(super) async fn get_transaction(
     service: &LedgerService,
     call: &CallContext,
     mut parameters: Parameters,
-    path: TransactionPath,
+    path: LedgerPath,
 ) -> Answer {
     #[derive(Serialize)]
     struct Found {
@@ -135,15 +153,20 @@ pub(super) async fn get_transaction(
     let cursor = parameters.optional_number("cursor")?;
     parameters.end()?;
 
-    let TransactionPath { ledger, transaction_id, .. } = path;
+    let ledger = service.resolve_ledger(call, "ledger", path.ledger, &path.ledger_name).await?;
+    let transaction_id = path.transaction_id;
     let (at, lookup) = service.get_transaction(call, consistency, ledger, transaction_id.clone(), cursor).await?;
+    let mut namer = service.namer(&call.caller, &[]);
     let refusal = match &lookup {
         TransactionLookup::Found(found) => {
-            let transaction = TransactionView::new(ledger, &transaction_id, found);
+            let mut transaction = TransactionView::new(ledger, &transaction_id, found);
+            for (view, step) in transaction.steps.iter_mut().zip(&found.steps) {
+                view.legs = namer.with_leg_names(std::mem::take(&mut view.legs), &step.legs);
+            }
             let next = found.next.map(|cursor| parameters.url_with("cursor", &cursor.to_string()));
             return Ok(ok(&Found { transaction, next, read_at: at.into() }));
         }
-        TransactionLookup::Refused(refusal) => Some(refusal.into()),
+        TransactionLookup::Refused(refusal) => Some(namer.refusal_view(refusal.cause, refusal)),
         TransactionLookup::Absent => None,
     };
     let problem = Problem::transaction_not_found(ledger, &transaction_id);
