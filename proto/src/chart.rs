@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use jangbu_ledger::AccountId;
 
-use crate::jangbu::v1::{AccountKind, AccountType, Declaration, TransferKind};
+use crate::{
+    convert::u128_from_wire,
+    jangbu::v1::{AccountKind, AccountType, Declaration, TransferKind},
+};
 
 /// The kind of transfer that every declaration has. An item without a name or a kind has this kind.
 pub const PAYMENT_KIND: &str = "payment";
@@ -82,7 +85,7 @@ impl Declaration {
 
     /// Returns the free text that describes an account, if the declaration has any.
     pub fn label_of(&self, id: AccountId) -> Option<&str> {
-        let found = self.labels.iter().find(|label| label.account_id.map(u128::from) == Some(id.0));
+        let found = self.labels.iter().find(|label| u128_from_wire(&label.account_id) == id.0);
         found.map(|label| label.text.as_str())
     }
 }

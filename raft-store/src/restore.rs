@@ -23,6 +23,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::Path,
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -31,6 +32,7 @@ use jangbu_ledger::{Digest, StepKey, StepRecord, StepRefusal};
 use jangbu_proto::{
     Malformed,
     batch::{self, Batch, Kind},
+    chart::Charts,
     cluster::v1::{
         AdminCommand, ChangeSuspension, MonitoredBackup, Note, PendingRecovery, RaiseVersion, SuspendWrites,
         admin_command, change_suspension::Change,
@@ -203,6 +205,10 @@ impl Restoring {
 
     pub fn events_count(&self) -> u64 {
         self.store.reader.head().next_event.0
+    }
+
+    pub fn charts(&self) -> Arc<Charts> {
+        self.store.reader.charts()
     }
 
     /// A reader of everything that is durable.
