@@ -14,6 +14,7 @@
 
 mod allocations;
 mod measure;
+mod names;
 mod stages;
 
 use std::collections::BTreeMap;

@@ -12,6 +12,7 @@
 //!     text_…        four of these stages, on transfers with a reference of 20 bytes and a memo of 40
 //!     transaction   like state_write, for a payment with two splits; its three legs count as one transfer
 //!     order         that payment, from the bytes of its request to the bytes of a reply without legs
+//!     named_order   like order, with names for the ledger, the kinds and the four accounts, which are open
 //!     ride          like order, for a hold and its capture with two splits; both steps count as one transfer
 //! ```
 //!
@@ -28,8 +29,10 @@ use jangbu_ledger::{
     STEPS_MAX, Selection, Source, Split, Step, StepResult, StepStatus, Text, Transfer, TransferId,
 };
 use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Packed, Replies, RepliesBuilder};
+use jangbu_proto::chart::Charts;
 use jangbu_proto::convert;
 use jangbu_proto::jangbu::v1;
+use jangbu_proto::names::Resolver;
 use jangbu_proto::request::PackedRequest;
 use jangbu_raft_store::blocking::{Blocking, Lane, Lanes, Work};
 use jangbu_raft_store::engine::rocks::RocksEngines;
@@ -41,6 +44,8 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
 use openraft::type_config::TypeConfigExt as _;
 use prost::Message as _;
+
+use crate::names;
 
 /// The author of all requests, because a node records one for each.
 static AUTHOR: LazyLock<Author> = LazyLock::new(|| Author::new("token:checkout").expect("the name is valid"));
@@ -73,11 +78,12 @@ pub(crate) enum Stage {
     TextStateWrite,
     Transaction,
     Order,
+    NamedOrder,
     Ride,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Stage; 14] = [
+    pub(crate) const ALL: [Stage; 15] = [
         Stage::Decode,
         Stage::Apply,
         Stage::Encode,
@@ -91,6 +97,7 @@ impl Stage {
         Stage::TextStateWrite,
         Stage::Transaction,
         Stage::Order,
+        Stage::NamedOrder,
         Stage::Ride,
     ];
 
@@ -109,6 +116,7 @@ impl Stage {
             Stage::TextStateWrite => "text_state_write",
             Stage::Transaction => "transaction",
             Stage::Order => "order",
+            Stage::NamedOrder => "named_order",
             Stage::Ride => "ride",
         }
     }
@@ -126,7 +134,7 @@ impl Stage {
             Stage::RandomIds => 64,
             Stage::RepeatedIds => TWO_FLUSHES_ROUNDS,
             // Four flushes, then eight.
-            Stage::Transaction | Stage::Order => 24,
+            Stage::Transaction | Stage::Order | Stage::NamedOrder => 24,
             // A ride has four legs, so it needs fewer rounds for as many flushes.
             Stage::Ride => 16,
         }
@@ -146,7 +154,7 @@ impl Stage {
             Stage::TextLogRecord => block_on(log_record(rounds, text_body)),
             Stage::TextStateWrite => block_on(state_write(rounds, text_body)),
             Stage::Transaction => block_on(transaction(rounds)),
-            Stage::Order => block_on(serve_steps(self, rounds, &[payment])),
+            Stage::Order | Stage::NamedOrder => block_on(serve_steps(self, rounds, &[payment])),
             Stage::Ride => block_on(serve_steps(self, rounds, &[hold, capture])),
         }
     }
@@ -261,31 +269,52 @@ async fn transaction(rounds: u64) {
 
 /// Serves transactions that consist of one step of each of the `kinds`.
 async fn serve_steps(stage: Stage, rounds: u64, kinds: &[fn(u64) -> Step]) {
+    let has_names = matches!(stage, Stage::NamedOrder);
     // Encoding a request is the client's cost. Both measured runs encode the same requests, so that cost cancels out.
     let encoded_rounds = rounds.max(2 * stage.rounds());
-    let requests: Vec<Vec<Bytes>> = (0..encoded_rounds).map(|round| step_requests(round, kinds)).collect();
+    let requests: Vec<Vec<Bytes>> = (0..encoded_rounds).map(|round| step_requests(round, kinds, has_names)).collect();
 
     let directory = tempfile::tempdir().expect("a directory to write to");
     let mut store = open(directory.path(), StateConfig::default().id_filter_bytes).await;
+    let charts = names::charts();
+    if has_names {
+        for accounts in names::accounts(&charts, ACCOUNTS_COUNT).chunks(1_000) {
+            let mut batch = BatchBuilder::new();
+            batch.push_by(&AUTHOR, Operation::CreateAccounts, &Packed::of_accounts(accounts));
+            apply_next(&mut store, batch.finish(TIME)).await;
+        }
+    }
     for message in requests[..rounds as usize].iter().flatten() {
-        std::hint::black_box(serve_request(&mut store, message).await);
+        std::hint::black_box(serve_request(&mut store, &charts, message).await);
     }
 }
 
 /// Returns the encoded requests of one round.
-fn step_requests(round: u64, kinds: &[fn(u64) -> Step]) -> Vec<Bytes> {
+fn step_requests(round: u64, kinds: &[fn(u64) -> Step], has_names: bool) -> Vec<Bytes> {
     let first = round * TRANSFERS_PER_ROUND;
     let mut steps = Vec::new();
     for kind in kinds {
         steps.extend((first..first + TRANSFERS_PER_ROUND).map(kind));
     }
-    steps.chunks(STEPS_MAX).map(|steps| Bytes::from(convert::steps_to_wire(steps).encode_to_vec())).collect()
+    let encode = |steps: &[Step]| {
+        let mut request = convert::steps_to_wire(steps);
+        if has_names {
+            names::replace_numbers(&mut request);
+        }
+        Bytes::from(request.encode_to_vec())
+    };
+    steps.chunks(STEPS_MAX).map(encode).collect()
 }
 
 /// Decodes a request of new steps, applies it as one entry, and returns the encoded reply.
-async fn serve_request(store: &mut Store, message: &[u8]) -> Vec<u8> {
+async fn serve_request(store: &mut Store, charts: &Charts, message: &[u8]) -> Vec<u8> {
     let request = v1::CreateTransactionStepsRequest::decode(message).expect("it was encoded just now");
-    let steps = convert::steps(&request).expect("they are well formed");
+    let mut resolver = Resolver::new(charts, None);
+    let steps = convert::named_steps(&request, &mut resolver).expect("they are well formed");
+    let named = resolver.into_accounts();
+    if !named.is_empty() {
+        names::look_up(&store.reader, &named).await;
+    }
     let request = PackedRequest::of_steps(&steps).expect("they are valid");
     let mut batch = BatchBuilder::new();
     batch.push_by(&AUTHOR, Operation::CreateSteps, &request.packed);

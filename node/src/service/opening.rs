@@ -187,7 +187,7 @@ impl LedgerService {
         for (account, outcome) in accounts.iter().zip(created.outcomes()) {
             match outcome.status {
                 EventStatus::Account(CreateAccountStatus::QuotaExceeded) => {
-                    add_limit(account, reason::QUOTA_EXCEEDED, "a quota was reached; see `jangbu quota list`");
+                    add_limit(account, reason::QUOTA_EXCEEDED, "a quota was reached; see `jangbu quota show`");
                 }
                 EventStatus::Account(CreateAccountStatus::LowDiskSpace) => {
                     add_limit(account, reason::LOW_DISK_SPACE, "disk space is low; an operator must add disk space");

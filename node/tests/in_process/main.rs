@@ -22,6 +22,7 @@ mod histories;
 mod http;
 mod membership;
 mod metrics;
+mod names;
 mod one_api;
 mod open_holds;
 mod outcomes;

@@ -176,7 +176,7 @@ async fn a_quota_refuses_a_whole_group_which_then_takes_no_room() {
 }
 
 /// Holds back the disk reads of a state machine while it has a queue.
-fn hold_back(held: &Mutex<Option<Vec<Work>>>, lane: Lane, work: Work) -> Option<Work> {
+pub fn hold_back(held: &Mutex<Option<Vec<Work>>>, lane: Lane, work: Work) -> Option<Work> {
     match &mut *held.lock().unwrap() {
         Some(held) if lane == Lane::Apply => {
             held.push(work);
