@@ -106,6 +106,12 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("skip-entry", Brief("files of this machine, of which one is replaced whole")),
     ("leader show", Waiting("leader show", UNCHANGED)),
     ("leader move", In("an_interrupted_request_reports_")),
+    ("ledger init", Brief("prints what it knows")),
+    ("ledger apply", Waiting("ledger apply DIRECTORY/eur.toml", UNCHANGED)),
+    ("ledger list", Waiting("ledger list", UNCHANGED)),
+    ("ledger show", Waiting("ledger show eur", UNCHANGED)),
+    ("ledger from-names", Waiting("ledger from-names DIRECTORY/names.toml", UNCHANGED)),
+    ("account open", Waiting("account open wallet:alice --ledger 1", PERHAPS)),
     ("account create", Waiting("account create --ledger 1 --code 1", PERHAPS)),
     ("account show", Waiting("account show 1", UNCHANGED)),
     ("account history", Waiting("account history 1", UNCHANGED)),
@@ -197,6 +203,10 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
     fs::write(directory.path().join("accounts.csv"), "id,ledger,code\n1,7,1\n2,7,1\n").expect("it is written");
     let payments = "id,debit_account_id,credit_account_id,amount,ledger,code\n9,1,2,1,7,1\n";
     fs::write(directory.path().join("payments.csv"), payments).expect("it is written");
+    let declaration = "name = 'eur'\nnumber = 978\ncurrency = 'EUR'\ndecimals = 2\n";
+    fs::write(directory.path().join("eur.toml"), declaration).expect("it is written");
+    let names = "ledgers.1.currency = 'A'\nledgers.2.currency = 'B'\naccounts.1 = 'Cash'\n";
+    fs::write(directory.path().join("names.toml"), names).expect("it is written");
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();
     let mapping = "accounts = 'TABLE accounts'\ntransfers = 'TABLE transfers'\nwrite_block = ['accounts', 'transfers']";
@@ -227,7 +237,7 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
     assert!(ended.output.contains("\n  -> "), "jangbu {line} doesn't say what to do next: {}", ended.output);
     let left: Vec<_> =
         fs::read_dir(directory.path()).expect("a directory").flatten().map(|entry| entry.file_name()).collect();
-    assert_eq!(left.len(), 3, "jangbu {line} leaves something behind: {left:?}");
+    assert_eq!(left.len(), 5, "jangbu {line} leaves something behind: {left:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

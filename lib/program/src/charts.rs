@@ -62,11 +62,12 @@ impl LedgerArgument {
     pub fn resolve(&self, charts: &Charts) -> Result<u32, Failure> {
         match self {
             LedgerArgument::Number(number) => Ok(*number),
-            LedgerArgument::Name(name) => match charts.named(name) {
-                Some(declaration) => Ok(declaration.number),
-                None => Err(Failure::usage(format!("ledger `{name}` isn't declared, or you don't have access to it"))
-                    .advise("see the declared ledgers: jangbu ledger list; to declare one: jangbu ledger apply FILE")),
-            },
+            LedgerArgument::Name(name) => charts.named(name).map(|declaration| declaration.number).ok_or_else(|| {
+                Failure::usage(format!("ledger `{name}` isn't declared, or you don't have access to it")).advise(
+                    "check `jangbu ledger list`, or declare the ledger with `jangbu ledger apply`; an upgraded cluster \
+                     first needs `jangbu upgrade finalize`",
+                )
+            }),
         }
     }
 

@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::{
     cluster_admin::{cluster, leader, member, node, quota, upgrade},
     development::{demo, dev, load},
-    ledger::{account, balances, close_period, events, export, transaction, transfer},
+    ledger::{account, balances, close_period, declaration, events, export, transaction, transfer},
     monitoring::{inspect, support_bundle, verify},
     recovery::{backup, recover, skip_entry},
     security::{audit, cert, oidc, suspend, token},
@@ -25,7 +25,7 @@ use crate::{
 /// The sections of `jangbu --help`, by task. Every command is in exactly one.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Development", &["dev", "demo", "load"]),
-    ("Ledger", &["account", "transaction", "transfer", "balances", "close-period", "events", "export"]),
+    ("Ledger", &["ledger", "account", "transaction", "transfer", "balances", "close-period", "events", "export"]),
     ("Import and migration", &["import", "migrate", "reconcile"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
     ("Security", &["cert", "token", "oidc", "suspend", "resume", "audit"]),
@@ -99,7 +99,10 @@ pub enum Command {
     /// Show the leader, or transfer leadership: show, move.
     #[command(subcommand)]
     Leader(leader::Command),
-    /// Create, read and control accounts: create, show, history, list, freeze, unfreeze, set-limit.
+    /// Declare a ledger's currency and kinds of account: init, apply, list, show, from-names.
+    #[command(subcommand)]
+    Ledger(declaration::Command),
+    /// Create, read and control accounts: create, open, show, history, list, freeze, unfreeze, set-limit.
     #[command(subcommand)]
     Account(account::Command),
     /// Book and read transactions: pay, hold, capture, void, refund, show.
@@ -124,7 +127,7 @@ pub enum Command {
     /// Export a consistent view of accounts, transfers and postings as CSV or Parquet.
     Export(export::Arguments),
     /// Generate load, and measure throughput and latency.
-    Load(load::Arguments),
+    Load(load::Command),
     /// Serve the web console: cluster status, accounts and transfers.
     Console(jangbu_console::Arguments),
     /// Inspect the data directory of a stopped node.
@@ -161,7 +164,7 @@ impl Cli {
         match self.command {
             Command::Dev(command) => command.run(global.output, global.timeout).await,
             Command::Cluster(command) => command.run(&global).await,
-            Command::Cert(command) => command.run(global.output),
+            Command::Cert(command) => command.run(&global).await,
             Command::Token(command) => command.run(&global).await,
             Command::Oidc(command) => command.run(&global).await,
             Command::Suspend(command) => command.run(&global).await,
@@ -175,6 +178,7 @@ impl Cli {
             Command::Recover(arguments) => arguments.run(&global).await,
             Command::SkipEntry(arguments) => arguments.run(&global).await,
             Command::Leader(command) => command.run(&global).await,
+            Command::Ledger(command) => command.run(&global).await,
             Command::Account(command) => command.run(&global).await,
             Command::Transaction(command) => command.run(&global).await,
             Command::Transfer(command) => command.run(&global).await,
@@ -185,7 +189,7 @@ impl Cli {
             Command::Migrate(command) => command.run(&global).await,
             Command::Reconcile(arguments) => arguments.run(&global).await,
             Command::Export(arguments) => arguments.run(&global).await,
-            Command::Load(arguments) => arguments.run(&global).await,
+            Command::Load(command) => command.run(&global).await,
             Command::Console(arguments) => arguments.run(&global).await,
             Command::Inspect(command) => command.run(global.output),
             Command::SupportBundle(arguments) => arguments.run(&global).await,

@@ -5,10 +5,12 @@
 
 use clap::{Args, Subcommand};
 use jangbu_cluster::{connection::GlobalOptions, nodes};
-use jangbu_program::{failure::Failure, output, text};
+use jangbu_program::{charts::LedgerArgument, failure::Failure, output, text};
 use jangbu_proto::cluster::v1::{Quota, QuotaUsage, Resource};
 use jangbu_raft_store::control::EACH_LEDGER;
 use serde::Serialize;
+
+use crate::common::named_options::{ledger_number, one_ledger};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -16,8 +18,8 @@ pub enum Command {
     #[command(after_help = "Examples:\n  jangbu quota show\n  jangbu quota show --ledger 700 -o json")]
     Show {
         /// Show this ledger instead of all ledgers.
-        #[arg(long, value_name = "LEDGER", value_parser = clap::value_parser!(u32).range(1..))]
-        ledger: Option<u32>,
+        #[arg(long, value_name = "LEDGER", value_parser = one_ledger)]
+        ledger: Option<LedgerArgument>,
     },
     /// Set a quota. It takes effect immediately on all nodes, and applies to the whole cluster unless you specify
     /// --ledger or --each-ledger.
@@ -42,8 +44,8 @@ pub struct Set {
     #[arg(value_parser = max)]
     max: Max,
     /// Set the quota for this ledger.
-    #[arg(long, value_name = "LEDGER", value_parser = clap::value_parser!(u32).range(1..))]
-    ledger: Option<u32>,
+    #[arg(long, value_name = "LEDGER", value_parser = one_ledger)]
+    ledger: Option<LedgerArgument>,
     /// Set the quota for every ledger that doesn't have its own.
     #[arg(long, conflicts_with = "ledger")]
     each_ledger: bool,
@@ -115,6 +117,7 @@ impl Command {
         let operator = nodes::reachable(global).await?;
         match self {
             Command::Show { ledger } => {
+                let ledger = ledger_number(ledger.as_ref(), &global.client()?).await?;
                 let rows = rows(&operator.list_quotas().await?.quotas, ledger);
                 output::show(global.output, &rows, |rows| {
                     output::table(
@@ -129,6 +132,7 @@ impl Command {
                     quota: String,
                     audit_record: u64,
                 }
+                let ledger = ledger_number(ledger.as_ref(), &global.client()?).await?;
                 let ledger = if each_ledger { Some(EACH_LEDGER) } else { ledger };
                 let quota = Quota { resource: resource.into(), ledger, max };
                 let done = Done { audit_record: operator.set_quota(quota).await?.number, quota: describe(&quota) };

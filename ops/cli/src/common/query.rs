@@ -11,12 +11,15 @@ use jangbu_ledger::{
 };
 use jangbu_migrate::records::parse_id;
 use jangbu_program::{
+    charts::LedgerArgument,
     failure::Failure,
     output::{self, Output},
     text,
 };
 use jangbu_proto::json::{LegView, TransferView, difference};
 use serde::Serialize;
+
+use super::{named_options::ledger_number, notation::Notation};
 
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, Args)]
@@ -116,13 +119,15 @@ pub struct Found<T> {
 }
 
 impl<T> Found<T> {
-    /// Shows the items in the form of `V`, and whether there are more.
+    /// Shows the items in the form of `V`, which `add_names` completes, and whether there are more.
     pub fn show<V: Serialize + for<'a> From<&'a T>>(
         &self,
         output: Output,
+        add_names: impl Fn(&mut V),
         table: impl FnOnce(&[V]) -> String,
     ) -> Result<(), Failure> {
-        let views: Vec<V> = self.items.iter().map(V::from).collect();
+        let mut views: Vec<V> = self.items.iter().map(V::from).collect();
+        views.iter_mut().for_each(add_names);
         output::show(output, &views, |views| table(views))?;
         if views.is_empty() && output == Output::Table {
             output::note("no matching results");
@@ -189,22 +194,25 @@ pub fn available(account: &Account) -> Option<Amount> {
 }
 
 /// Returns a table of accounts. Columns for limits and text appear only if an account has a value in them.
-pub fn accounts_text(accounts: &[Account]) -> String {
+pub fn accounts_text(accounts: &[Account], notation: &Notation) -> String {
     let rows = accounts.iter().map(|account| {
+        let amount = |amount: Amount| notation.amount(account.ledger, amount);
+        let is_named = notation.account_names.contains_key(&account.id);
         [
-            account.id.to_string(),
-            account.ledger.to_string(),
-            account.code.to_string(),
-            account.debits_posted.to_string(),
-            account.credits_posted.to_string(),
-            difference(account.credits_posted.0, account.debits_posted.0),
-            account.debits_pending.to_string(),
-            account.credits_pending.to_string(),
+            notation.account(account.id),
+            notation.ledger(account.ledger),
+            notation.account_kind(account.ledger, account.code),
+            amount(account.debits_posted),
+            amount(account.credits_posted),
+            notation.amount(account.ledger, difference(account.credits_posted.0, account.debits_posted.0)),
+            amount(account.debits_pending),
+            amount(account.credits_pending),
             account.flags.names().collect::<Vec<_>>().join("|"),
             text::timestamp_text(account.timestamp),
-            available(account).map_or_else(String::new, |_| account.limit.to_string()),
-            available(account).map_or_else(String::new, |amount| amount.to_string()),
-            account.text.reference().to_owned(),
+            available(account).map_or_else(String::new, |_| amount(account.limit)),
+            available(account).map_or_else(String::new, amount),
+            notation.label(account),
+            if is_named { String::new() } else { account.text.reference().to_owned() },
             account.text.memo().to_owned(),
         ]
     });
@@ -220,32 +228,32 @@ pub fn accounts_text(accounts: &[Account]) -> String {
         "flags",
         "created",
     ];
-    sparse_table(&always, &["limit", "available", "reference", "memo"], rows.collect())
+    sparse_table(&always, &["limit", "available", "label", "reference", "memo"], rows.collect())
 }
 
-pub fn transfers_text(transfers: &[TransferView]) -> String {
-    statement_text(transfers.iter().map(|transfer| (transfer, String::new())))
+pub fn transfers_text(transfers: &[TransferView], notation: &Notation) -> String {
+    statement_text(transfers.iter().map(|transfer| (transfer, String::new())), notation)
 }
 
 /// Returns a table of transfers, each with the balance after it, unless that is empty.
-pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)>) -> String {
+pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)>, notation: &Notation) -> String {
     let rows = lines.map(|(transfer, balance)| {
         let if_flag = |flag, value: &str| if transfer.flags.contains(&flag) { value.to_owned() } else { String::new() };
         let of_leg = |cell: fn(&LegView) -> String| transfer.leg.as_deref().map(cell).unwrap_or_default();
         [
             transfer.id.clone(),
-            transfer.debit_account_id.clone(),
-            transfer.credit_account_id.clone(),
-            transfer.amount.clone(),
-            transfer.ledger.to_string(),
-            transfer.code.to_string(),
+            notation.account(&transfer.debit_account_id),
+            notation.account(&transfer.credit_account_id),
+            notation.amount(transfer.ledger, &transfer.amount),
+            notation.ledger(transfer.ledger),
+            notation.transfer_kind(transfer.ledger, transfer.code),
             transfer.flags.join("|"),
             time_text(&transfer.timestamp),
             balance,
             if_flag("post_pending_transfer", &transfer.pending_id)
                 + &if_flag("void_pending_transfer", &transfer.pending_id),
             if_flag("refund", &transfer.original_id),
-            transfer.limit.clone().unwrap_or_default(),
+            transfer.limit.as_ref().map(|limit| notation.amount(transfer.ledger, limit)).unwrap_or_default(),
             transfer.closed_until.as_deref().map(time_text).unwrap_or_default(),
             of_leg(|leg| leg.transaction_id.clone()),
             of_leg(step_text),
@@ -303,9 +311,9 @@ fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[S
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Filter by ledger.
-    #[arg(long, default_value_t = 0, hide_default_value = true)]
-    ledger: u32,
+    /// Filter by the name or number of a ledger.
+    #[arg(long)]
+    ledger: Option<LedgerArgument>,
     /// Filter by reference (exact match, indexed).
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     reference: Option<String>,
@@ -321,19 +329,19 @@ pub struct ListArgs {
 }
 
 impl ListArgs {
-    pub fn filter(&self) -> QueryFilter {
-        QueryFilter {
+    pub async fn filter(&self, client: &Client) -> Result<QueryFilter, Failure> {
+        Ok(QueryFilter {
             reference: self.reference.clone().unwrap_or_default(),
             user_data_128: self.user_data.user_data_128,
             user_data_64: self.user_data.user_data_64,
             user_data_32: self.user_data.user_data_32,
-            ledger: self.ledger,
+            ledger: ledger_number(self.ledger.as_ref(), client).await?.unwrap_or(0),
             code: self.code,
             timestamp_min: self.window.since,
             timestamp_max: self.window.timestamp_max(),
             limit: self.window.page_size(),
             flags: if self.window.reversed { QueryFilterFlags::REVERSED } else { QueryFilterFlags::default() },
-        }
+        })
     }
 }
 

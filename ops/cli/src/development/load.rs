@@ -45,6 +45,7 @@ use jangbu_ledger::{
     Transfer,
 };
 use jangbu_program::{
+    charts::LedgerArgument,
     credentials::SharedTransport,
     failure::{Failure, Kind},
     interruption, output, progress, text,
@@ -60,6 +61,25 @@ use self::{
     tally::{Outcome, Tally},
     workload::{Shape, Workload},
 };
+use crate::common::named_options::one_ledger;
+
+/// The options of `jangbu load`, before the ledger's name is resolved.
+#[derive(Debug, Args)]
+pub struct Command {
+    #[command(flatten)]
+    arguments: Arguments,
+    /// The name or number of the ledger of the accounts.
+    #[arg(long, default_value = "700", value_parser = one_ledger)]
+    ledger: LedgerArgument,
+}
+
+impl Command {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+        self.arguments.check()?;
+        let ledger = self.ledger.look_up(&global.client()?).await?;
+        Arguments { ledger, ..self.arguments }.run(global).await
+    }
+}
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:
@@ -114,7 +134,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     pub ack_log: Option<PathBuf>,
     /// The ledger of the accounts.
-    #[arg(long, default_value_t = 700, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(skip)]
     pub ledger: u32,
     /// Random seed for accounts and amounts. It doesn't affect ids.
     #[arg(long, default_value_t = 1)]
@@ -341,8 +361,7 @@ impl Run {
 }
 
 impl Arguments {
-    pub async fn run(mut self, global: &GlobalOptions) -> Result<(), Failure> {
-        self.check()?;
+    async fn run(mut self, global: &GlobalOptions) -> Result<(), Failure> {
         let cluster_id = global.cluster_id;
         self.cluster_id = cluster_id;
         let endpoints = self.chosen(&global.endpoints()?)?;

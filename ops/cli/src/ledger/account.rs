@@ -1,13 +1,14 @@
-//! `jangbu account`: creates, shows and lists accounts and their history; freezes them, and sets their limits.
+//! `jangbu account`: creates, opens, shows and lists accounts and their history; freezes them, and sets their limits.
 
 use clap::{Args, Subcommand};
 use jangbu_client::Client;
 use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus,
-    EVENTS_MAX, SharedFields, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, CreateAccountStatus, EVENTS_MAX,
+    SharedFields, Transfer, TransferFlags, TransferId,
 };
 use jangbu_program::{
+    charts::LedgerArgument,
     failure::{Failure, Kind},
     interruption, output, text,
 };
@@ -15,9 +16,13 @@ use jangbu_proto::json::{AccountView, BalanceAtView, TransferView, difference};
 use serde::Serialize;
 
 use crate::{
-    common::query::{
-        ListArgs, ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available, statement_text,
-        transfer_id, transfers_text,
+    common::{
+        named_options::{AccountArgument, ChosenLedger, PeriodEnd, ledger_number, named_account},
+        notation::Notation,
+        query::{
+            ListArgs, ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available,
+            statement_text, transfer_id, transfers_text,
+        },
     },
     ledger::transfer,
 };
@@ -30,24 +35,25 @@ pub enum Command {
   jangbu account create --id 1001 --ledger 700 --code 1 --debits-must-not-exceed-credits --history
   jangbu account create --ledger 700 --code 1 --reference wallet:1042 --memo 'Main wallet'")]
     Create(CreateArgs),
-    /// Show accounts by id, with their balances, limit, available amount, and the transfer that froze them, if any.
+    /// Open a named account, unless it is open. Payments open their own accounts, except for `must_exist` kinds.
+    #[command(after_help = "Example:\n  jangbu account open wallet:alice --ledger eur")]
+    Open {
+        /// The account's name.
+        name: String,
+        /// The name or number of the account's ledger.
+        #[arg(long)]
+        ledger: LedgerArgument,
+    },
+    /// Show accounts with their balances, limit, available amount, and the transfer that froze them, if any.
     #[command(after_help = "Examples:
+  jangbu account show wallet:alice --ledger eur
   jangbu account show 1001 1002
   jangbu account show 1001 --read local
   jangbu account show 1001 --at 2026-02-01T00:00:00+09:00")]
-    Show {
-        /// Account ids.
-        #[arg(required = true, value_parser = account_id)]
-        ids: Vec<AccountId>,
-        /// Show only the posted balances as of this past time, inclusive (RFC 3339, or nanoseconds since 1970).
-        #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
-        at: Option<u64>,
-        #[command(flatten)]
-        consistency: ReadConsistency,
-    },
+    Show(ShowArgs),
     /// List an account's transfers. With --balances, also show the balance after each transfer.
     #[command(after_help = "Examples:
-  jangbu account history 1001 --reversed --limit 10
+  jangbu account history wallet:alice --ledger eur --reversed --limit 10
   # a statement, with the running balance and without holds
   jangbu account history 1001 --balances --posted-only
   # open holds on the account's funds
@@ -76,12 +82,29 @@ Requires the freezer or account-admin role.")]
   jangbu account set-limit 1001 --limit 50000 --against 1
 Requires the account-admin role. The limit can't be set below the amount that is currently overdrawn.")]
     SetLimit {
-        /// The new limit, in the ledger's smallest unit. 0 means no overdraft.
-        #[arg(long, value_name = "AMOUNT", value_parser = text::number)]
-        limit: u128,
+        /// The new limit; zero means no overdraft. It has exactly the declared decimals if --ledger is a name, and
+        /// otherwise counts minor units.
+        #[arg(long, value_name = "AMOUNT")]
+        limit: String,
         #[command(flatten)]
         control: ControlArgs,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct ShowArgs {
+    /// Account ids, or names with --ledger.
+    #[arg(required = true)]
+    accounts: Vec<AccountArgument>,
+    /// The name or number of the ledger in which to look up names.
+    #[arg(long)]
+    ledger: Option<LedgerArgument>,
+    /// Show only the posted balances as of this past time, inclusive: RFC 3339, nanoseconds since 1970, or the end of a
+    /// day in the time zone of --ledger.
+    #[arg(long, value_name = "TIME")]
+    at: Option<PeriodEnd>,
+    #[command(flatten)]
+    consistency: ReadConsistency,
 }
 
 #[derive(Debug, Args)]
@@ -89,9 +112,9 @@ pub struct CreateArgs {
     /// The account id. Default: a new time-ordered id.
     #[arg(long, value_parser = account_id)]
     id: Option<AccountId>,
-    /// The ledger, which represents a currency, asset or unit. Transfers can't cross ledgers.
+    /// The name or number of the ledger, which represents a currency, asset or unit. Transfers can't cross ledgers.
     #[arg(long)]
-    ledger: u32,
+    ledger: LedgerArgument,
     /// An application-defined code for the type of account.
     #[arg(long)]
     code: u16,
@@ -127,18 +150,17 @@ impl CreateArgs {
 /// A control transfer: it has the amount 0, and acts on its debit account.
 #[derive(Debug, Args)]
 pub struct ControlArgs {
-    /// The account id.
-    #[arg(value_parser = account_id)]
-    account: AccountId,
+    /// The account's id, or its name with --ledger.
+    account: AccountArgument,
     /// Any other account in the same ledger. The change is recorded as a zero-amount transfer to that account.
-    #[arg(long, value_name = "ACCOUNT", value_parser = account_id)]
-    against: AccountId,
+    #[arg(long, value_name = "ACCOUNT")]
+    against: AccountArgument,
     /// The transfer id, which makes retries safe. Default: a new time-ordered id.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
-    /// The ledger of both accounts. Default: the ledger of the account.
+    /// The name or number of the ledger of both accounts. Default: the ledger of the account.
     #[arg(long)]
-    ledger: Option<u32>,
+    ledger: Option<LedgerArgument>,
     /// An application-defined code for the type of transfer.
     // The default is the code that an application is least likely to use for payments.
     #[arg(long, default_value_t = u16::MAX)]
@@ -149,9 +171,11 @@ pub struct ControlArgs {
 
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// The account id.
-    #[arg(value_parser = account_id)]
-    id: AccountId,
+    /// The account's id, or its name with --ledger.
+    account: AccountArgument,
+    /// The name or number of the ledger in which to look up a name.
+    #[arg(long)]
+    ledger: Option<LedgerArgument>,
     /// Also show the balance after each transfer (posted credits minus posted debits).
     #[arg(long)]
     balances: bool,
@@ -222,44 +246,91 @@ impl Command {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Create(args) => create(args, global).await,
-            Command::Show { ids, at: Some(at), consistency } => show_at(&ids, at, &consistency, global).await,
-            Command::Show { ids, at: None, consistency } => show(&ids, &consistency.client(global)?, global).await,
+            Command::Open { name, ledger } => open(&name, &ledger, global).await,
+            Command::Show(args) => show(args, global).await,
             Command::History(mut args) => {
                 // A node lists open holds only newest first.
                 args.window.reversed |= args.open;
-                if args.balances { balances(args, global).await } else { transfers(args, global).await }
+                history(args, global).await
             }
             Command::List(args) => {
                 let client = args.consistency.client(global)?;
-                let accounts = args.window.collect(client.account_pages(args.filter())).await?;
-                accounts.show(global.output, |_: &[AccountView]| accounts_text(&accounts.items))
+                let accounts = args.window.collect(client.account_pages(args.filter(&client).await?)).await?;
+                let notation = Notation::of_accounts(&client, &accounts.items).await;
+                accounts.show(
+                    global.output,
+                    |view| notation.name_account(view),
+                    |_| accounts_text(&accounts.items, &notation),
+                )
             }
             Command::Freeze(args) => create_control(args, TransferFlags::FREEZING, None, global).await,
             Command::Unfreeze(args) => create_control(args, TransferFlags::UNFREEZING, None, global).await,
             Command::SetLimit { limit, control } => {
-                create_control(control, TransferFlags::SETTING_LIMIT, Some(Amount(limit)), global).await
+                create_control(control, TransferFlags::SETTING_LIMIT, Some(limit), global).await
             }
         }
     }
 }
 
-async fn show(ids: &[AccountId], client: &Client, global: &GlobalOptions) -> Result<(), Failure> {
-    let accounts = client.lookup_accounts(ids).await.map_err(connection::failure)?.value;
+async fn show(args: ShowArgs, global: &GlobalOptions) -> Result<(), Failure> {
+    let client = args.consistency.client(global)?;
+    let ledger = ledger_number(args.ledger.as_ref(), &client).await?;
+    let (ids, accounts) = read_accounts(&args.accounts, ledger, &client).await?;
+    match args.at {
+        Some(end) => show_at(&ids, &accounts, end.timestamp(ledger, &client).await?, &client, global).await,
+        None => show_now(&ids, &accounts, &client, global).await,
+    }
+}
+
+/// Returns the id of each argument, and the accounts that were found. A name is found even if its account isn't open.
+async fn read_accounts(
+    arguments: &[AccountArgument],
+    ledger: Option<u32>,
+    client: &Client,
+) -> Result<(Vec<AccountId>, Vec<Account>), Failure> {
+    let mut ids = Vec::new();
+    let mut unopened: Vec<Account> = Vec::new();
+    for argument in arguments {
+        match argument {
+            AccountArgument::Id(id) => ids.push(*id),
+            AccountArgument::Name(name) => {
+                let account = named_account(name, ledger, client).await?;
+                ids.push(account.id);
+                unopened.extend((account.timestamp == 0).then_some(account));
+            }
+        }
+    }
+    let mut accounts = client.lookup_accounts(&ids).await?.value;
+    unopened.retain(|unopened| accounts.iter().all(|account| account.id != unopened.id));
+    accounts.extend(unopened);
+    Ok((ids, accounts))
+}
+
+/// Prints the accounts. Then fails if one of `ids` is not among them.
+async fn show_now(
+    ids: &[AccountId],
+    accounts: &[Account],
+    client: &Client,
+    global: &GlobalOptions,
+) -> Result<(), Failure> {
+    let notation = Notation::of_accounts(client, accounts).await;
     let mut views = Vec::new();
-    for account in &accounts {
+    for account in accounts {
         let is_frozen = account.flags.contains(AccountFlags::FROZEN);
         let frozen_by = if is_frozen { last_freeze(client, account.id).await? } else { None };
         let available = available(account).map(|amount| amount.to_string());
-        views.push(ShowView { account: AccountView::from(account), available, frozen_by });
+        let mut account = AccountView::from(account);
+        notation.name_account(&mut account);
+        views.push(ShowView { account, available, frozen_by });
     }
     output::show(global.output, &views, |views| {
         let freezes = views.iter().filter_map(|view| view.frozen_by.as_ref()).map(|freeze| {
-            let table = transfers_text(std::slice::from_ref(freeze));
-            format!("account {} was frozen by\n{table}", freeze.debit_account_id)
+            let table = transfers_text(std::slice::from_ref(freeze), &notation);
+            format!("account {} was frozen by\n{table}", notation.account(&freeze.debit_account_id))
         });
-        std::iter::once(accounts_text(&accounts)).chain(freezes).collect::<Vec<_>>().join("\n\n")
+        std::iter::once(accounts_text(accounts, &notation)).chain(freezes).collect::<Vec<_>>().join("\n\n")
     })?;
-    check_all_found(ids, &accounts)
+    check_all_found(ids, accounts)
 }
 
 /// Returns the newest transfer that froze the account.
@@ -280,29 +351,31 @@ async fn last_freeze(client: &Client, account_id: AccountId) -> Result<Option<Tr
 /// Prints the posted balances as of `at`. Then fails if one of the accounts didn't exist at that time.
 async fn show_at(
     ids: &[AccountId],
+    accounts: &[Account],
     at: u64,
-    consistency: &ReadConsistency,
+    client: &Client,
     global: &GlobalOptions,
 ) -> Result<(), Failure> {
-    let client = consistency.client(global)?;
+    let notation = Notation::of_accounts(client, accounts).await;
     let mut views = Vec::new();
+    let mut rows = Vec::new();
+    let time = text::timestamp_text(at);
     let mut missing = None;
     let mut log_time = u64::MAX;
     for id in ids.iter().copied() {
         let read = client.get_balance_at(id, at).await.map_err(connection::failure)?;
         log_time = log_time.min(read.at.timestamp);
-        match read.value {
-            Some(posted) => views.push(BalanceAtView::new(id, at, posted)),
-            None => missing = missing.or(Some(id)),
-        }
+        let (Some(posted), Some(account)) = (read.value, accounts.iter().find(|account| account.id == id)) else {
+            missing.get_or_insert_with(|| notation.account(id));
+            continue;
+        };
+        let view = BalanceAtView::new(id, at, posted);
+        let [debits, credits, balance] = [&view.debits_posted, &view.credits_posted, &view.balance]
+            .map(|amount| notation.amount(account.ledger, amount));
+        rows.push([notation.account(id), debits, credits, balance, time.clone()]);
+        views.push(view);
     }
-    let time = text::timestamp_text(at);
-    output::show(global.output, &views, |views| {
-        let rows = views
-            .iter()
-            .map(|view| [&view.id, &view.debits_posted, &view.credits_posted, &view.balance, &time].map(String::clone));
-        output::table(&["id", "debits", "credits", "balance", "as of"], rows)
-    })?;
+    output::show(global.output, &views, |_| output::table(&["id", "debits", "credits", "balance", "as of"], rows))?;
     if log_time < at {
         let last = text::timestamp_text(log_time);
         output::note(format!("this result may not be final: the node hasn't recorded anything after {last}"));
@@ -325,7 +398,7 @@ async fn create(args: CreateArgs, global: &GlobalOptions) -> Result<(), Failure>
         user_data_128: args.user_data.user_data_128,
         user_data_64: args.user_data.user_data_64,
         user_data_32: args.user_data.user_data_32,
-        ledger: args.ledger,
+        ledger: args.ledger.look_up(&client).await?,
         code: args.code,
         flags: args.flags(),
         text: args.text.checked()?,
@@ -341,7 +414,23 @@ async fn create(args: CreateArgs, global: &GlobalOptions) -> Result<(), Failure>
         timestamp: result.timestamp.to_string(),
     };
     output::show(global.output, &view, |view| format!("{}  {}", view.id, view.status))?;
-    match result.status {
+    check_created(result.status)
+}
+
+async fn open(name: &str, ledger: &LedgerArgument, global: &GlobalOptions) -> Result<(), Failure> {
+    let client = global.client()?;
+    let ledger = client.ledger(ledger.look_up(&client).await?);
+    interruption::advise("run the same command again: the account is opened only once");
+    let call = async { ledger.open(name).await.map_err(connection::failure) };
+    let opened = interruption::track(format!("account {name}"), call).await?;
+    let view = serde_json::json!({"id": opened.id.to_string(), "name": name, "status": opened.status.name()});
+    output::show(global.output, &view, |_| format!("{name}  {}", opened.status.name()))?;
+    check_created(opened.status)
+}
+
+/// Fails if the ledger's rules have refused an account.
+fn check_created(status: CreateAccountStatus) -> Result<(), Failure> {
+    match status {
         CreateAccountStatus::Created | CreateAccountStatus::Exists => Ok(()),
         refused => Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", refused.name()))
             .advise(match refused {
@@ -355,23 +444,25 @@ async fn create(args: CreateArgs, global: &GlobalOptions) -> Result<(), Failure>
 async fn create_control(
     args: ControlArgs,
     flags: TransferFlags,
-    limit: Option<Amount>,
+    limit: Option<String>,
     global: &GlobalOptions,
 ) -> Result<(), Failure> {
     let text = args.text.checked()?;
     let client = global.client()?;
-    let ledger = match args.ledger {
-        Some(ledger) => ledger,
+    let chosen = match &args.ledger {
+        Some(ledger) => ChosenLedger::read(ledger, &client).await?,
         None => {
-            let accounts = client.lookup_accounts(&[args.account]).await.map_err(connection::failure)?.value;
-            check_all_found(&[args.account], &accounts)?;
-            accounts[0].ledger
+            let (ids, accounts) = read_accounts(std::slice::from_ref(&args.account), None, &client).await?;
+            check_all_found(&ids, &accounts)?;
+            ChosenLedger::by_number(accounts[0].ledger)
         }
     };
+    let ledger = chosen.number;
+    let limit = limit.map(|limit| chosen.amount("--limit", &limit)).transpose()?;
     let mut control = Transfer {
         id: args.id.unwrap_or_else(|| TransferId(client.next_id())),
-        debit_account_id: args.account,
-        credit_account_id: args.against,
+        debit_account_id: args.account.id(Some(ledger), &client).await?,
+        credit_account_id: args.against.id(Some(ledger), &client).await?,
         ledger,
         code: args.code,
         flags,
@@ -383,7 +474,7 @@ async fn create_control(
     transfer::create(&client, control, global).await
 }
 
-fn account_filter(args: &HistoryArgs) -> AccountFilter {
+fn account_filter(account_id: AccountId, args: &HistoryArgs) -> AccountFilter {
     let sides = match (args.debits, args.credits) {
         (true, _) => AccountFilterFlags::DEBITS,
         (_, true) => AccountFilterFlags::CREDITS,
@@ -397,7 +488,7 @@ fn account_filter(args: &HistoryArgs) -> AccountFilter {
     ];
     let flags = sides.with(text::chosen(options));
     AccountFilter {
-        account_id: args.id,
+        account_id,
         timestamp_min: args.window.since,
         timestamp_max: args.window.timestamp_max(),
         limit: args.window.page_size(),
@@ -406,23 +497,30 @@ fn account_filter(args: &HistoryArgs) -> AccountFilter {
     }
 }
 
-async fn transfers(args: HistoryArgs, global: &GlobalOptions) -> Result<(), Failure> {
+/// Prints an account's transfers. Then fails if there are none because no account has the id.
+async fn history(args: HistoryArgs, global: &GlobalOptions) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
-    let transfers = args.window.collect(client.account_transfer_pages(account_filter(&args))).await?;
-    transfers.show(global.output, transfers_text)?;
-    if transfers.items.is_empty() { check_exists(&client, args.id).await } else { Ok(()) }
-}
-
-async fn balances(args: HistoryArgs, global: &GlobalOptions) -> Result<(), Failure> {
-    let client = args.consistency.client(global)?;
-    let statement = args.window.collect(client.account_statement_pages(account_filter(&args))).await?;
-    statement.show(global.output, |lines: &[StatementLine]| {
-        statement_text(lines.iter().map(|line| (&line.transfer, line.balance_after.clone())))
-    })?;
-    if statement.items.is_empty() { check_exists(&client, args.id).await } else { Ok(()) }
-}
-
-/// Fails if the account doesn't exist. This tells a mistyped id from an account with an empty history.
-async fn check_exists(client: &Client, id: AccountId) -> Result<(), Failure> {
-    check_all_found(&[id], &client.lookup_accounts(&[id]).await.map_err(connection::failure)?.value)
+    let ledger = ledger_number(args.ledger.as_ref(), &client).await?;
+    let id = args.account.id(ledger, &client).await?;
+    let filter = account_filter(id, &args);
+    let is_empty = if args.balances {
+        let statement = args.window.collect(client.account_statement_pages(filter)).await?;
+        let notation = Notation::of_transfers(&client, statement.items.iter().map(|(transfer, _)| transfer)).await;
+        let add_names = |line: &mut StatementLine| notation.name_transfer(&mut line.transfer);
+        statement.show(global.output, add_names, |lines: &[StatementLine]| {
+            let balance = |line: &StatementLine| notation.amount(line.transfer.ledger, &line.balance_after);
+            statement_text(lines.iter().map(|line| (&line.transfer, balance(line))), &notation)
+        })?;
+        statement.items.is_empty()
+    } else {
+        let transfers = args.window.collect(client.account_transfer_pages(filter)).await?;
+        let notation = Notation::of_transfers(&client, &transfers.items).await;
+        transfers.show(global.output, |view| notation.name_transfer(view), |views| transfers_text(views, &notation))?;
+        transfers.items.is_empty()
+    };
+    // A name that hasn't been used yet has an empty history.
+    if is_empty && matches!(args.account, AccountArgument::Id(_)) {
+        return check_all_found(&[id], &client.lookup_accounts(&[id]).await?.value);
+    }
+    Ok(())
 }

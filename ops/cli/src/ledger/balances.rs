@@ -10,18 +10,25 @@
 use std::io::{self, Write};
 
 use clap::{Args, ValueEnum};
+use jangbu_client::Client;
 use jangbu_cluster::{
     balances::{BalancesAsOf, LedgerChoice, PostedAccount, TimeBasis},
     connection::GlobalOptions,
     trial_balance::{Totals, TrialBalance},
 };
 use jangbu_program::{
+    charts::LedgerArgument,
     failure::{Failure, Kind},
     output::{self, Output},
     progress, text,
 };
 use jangbu_proto::json::difference;
 use serde::{Serialize, Serializer};
+
+use crate::common::{
+    named_options::{PeriodEnd, ledger_number, one_ledger},
+    notation::Notation,
+};
 
 /// The number of digits that spreadsheets keep of a number.
 const SPREADSHEET_DIGITS_MAX: usize = 15;
@@ -38,22 +45,23 @@ const COLUMNS_MAX: usize = 7;
   # the same, including transactions that were booked later but are effective in November
   jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --by code --effective
   # one ledger's accounts, for a spreadsheet
-  jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --ledger 700 --csv > november.csv
+  jangbu balances --at 2026-11-30 --ledger eur --csv > november.csv
 
 A balance is posted credits minus posted debits, and excludes pending amounts.
+CSV and JSON always have numbers and minor units.
 The result is exact even while writes continue.
 Requires the reader role. Exits with code 3 if the debits and credits of a ledger differ.")]
 pub struct Arguments {
-    /// Show balances as of this past time, inclusive (RFC 3339, or nanoseconds since 1970). Default: the time of the
-    /// last log entry.
-    #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
-    at: Option<u64>,
+    /// Show balances as of this past time, inclusive: RFC 3339, nanoseconds since 1970, or the end of a day in the time
+    /// zone of --ledger. Default: the time of the last log entry.
+    #[arg(long, value_name = "TIME")]
+    at: Option<PeriodEnd>,
     /// Count each transaction step at its effective time instead of its booking time.
     #[arg(long, requires = "at")]
     effective: bool,
-    /// Show only this ledger. Required if your credential is restricted to specific ledgers.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    ledger: Option<u32>,
+    /// Show only the ledger with this name or number. Required if your credential is restricted to specific ledgers.
+    #[arg(long, value_parser = one_ledger)]
+    ledger: Option<LedgerArgument>,
     /// Show the trial balance: sums by ledger and account code, and a total for each ledger.
     #[arg(long, value_name = "FIELD", value_enum)]
     by: Option<Grouping>,
@@ -72,13 +80,16 @@ impl Arguments {
         if self.csv && global.output == Output::Json {
             return Err(Failure::usage("--csv can't be used with --output json"));
         }
-        let balances = self.read(global).await?;
+        let client = global.client()?;
+        let balances = self.read(&client.with_retry_timeout(global.timeout)).await?;
+        let is_for_people = global.output == Output::Table && !self.csv;
+        let notation = if is_for_people { Notation::read(&client, Vec::new()).await } else { Notation::default() };
         let trial = TrialBalance::of(&balances.accounts);
         let report = Report { balances: &balances, trial: &trial, by: self.by, basis: self.basis() };
         output::stream(|out| match global.output {
             Output::Json => report.write_json(out),
             Output::Table if self.csv => report.write_csv(out),
-            Output::Table => report.write_table(out),
+            Output::Table => report.write_table(out, &notation),
         })?;
         if self.at.is_some() && !balances.is_closed {
             output::note(match self.basis() {
@@ -104,11 +115,15 @@ impl Arguments {
         if self.effective { TimeBasis::Effective } else { TimeBasis::Booking }
     }
 
-    async fn read(&self, global: &GlobalOptions) -> Result<BalancesAsOf, Failure> {
-        let client = global.client()?.with_retry_timeout(global.timeout);
-        let ledgers = self.ledger.map_or(LedgerChoice::All, LedgerChoice::Only);
+    async fn read(&self, client: &Client) -> Result<BalancesAsOf, Failure> {
+        let ledger = ledger_number(self.ledger.as_ref(), client).await?;
+        let at = match self.at {
+            Some(end) => Some(end.timestamp(ledger, client).await?),
+            None => None,
+        };
+        let ledgers = ledger.map_or(LedgerChoice::All, LedgerChoice::Only);
         let spinner = progress::spinner("reading accounts");
-        let read = BalancesAsOf::read(&client, self.at, ledgers, self.basis(), |line| spinner.set_message(line)).await;
+        let read = BalancesAsOf::read(client, at, ledgers, self.basis(), |line| spinner.set_message(line)).await;
         spinner.finish_and_clear();
         read.map_err(|failure| match failure.kind {
             Kind::Denied if ledgers == LedgerChoice::All => failure.advise(
@@ -164,16 +179,16 @@ impl Row {
     }
 
     /// Returns the row's cells in the order of [`Report::columns`].
-    fn cells(self) -> Vec<String> {
-        let code = self.code.map_or_else(|| "total".to_owned(), |code| code.to_string());
+    fn cells(self, notation: &Notation) -> Vec<String> {
+        let code = self.code.map_or_else(|| "total".to_owned(), |code| notation.account_kind(self.ledger, code));
         let mut cells = Vec::with_capacity(COLUMNS_MAX);
         cells.extend(self.id);
-        cells.push(self.ledger.to_string());
+        cells.push(notation.ledger(self.ledger));
         cells.push(code);
         cells.extend(self.accounts.map(|count| count.to_string()));
-        cells.push(self.debits_posted);
-        cells.push(self.credits_posted);
-        cells.push(self.balance);
+        cells.push(notation.amount(self.ledger, self.debits_posted));
+        cells.push(notation.amount(self.ledger, self.credits_posted));
+        cells.push(notation.amount(self.ledger, self.balance));
         cells.extend(self.reference);
         cells
     }
@@ -207,10 +222,10 @@ impl Report<'_> {
     }
 
     /// Aligns the columns in two passes: `output::table` would hold every cell in memory.
-    fn write_table(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn write_table(&self, out: &mut dyn Write, notation: &Notation) -> io::Result<()> {
         let heading: Vec<String> =
             self.columns().iter().map(|name| name.trim_end_matches("_posted").to_uppercase()).collect();
-        let lines = || std::iter::once(heading.clone()).chain(self.rows().map(Row::cells));
+        let lines = || std::iter::once(heading.clone()).chain(self.rows().map(|row| row.cells(notation)));
         // Only the numbers are aligned. The reference comes last, and needs no width.
         let mut widths = [0usize; COLUMNS_MAX - 1];
         for cells in lines() {
@@ -221,7 +236,7 @@ impl Report<'_> {
         let basis = if self.basis == TimeBasis::Effective { ", by effective time" } else { "" };
         writeln!(out, "as of {}{basis}\n", text::timestamp_text(self.balances.at))?;
         for cells in lines() {
-            let numbers = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:>width$}"));
+            let numbers = cells.iter().zip(widths).map(|(cell, width)| format!("{:>width$}", text::printable(cell)));
             let reference = cells.get(widths.len()).filter(|cell| !cell.is_empty()).map(|cell| text::printable(cell));
             writeln!(out, "{}", numbers.chain(reference).collect::<Vec<_>>().join("  "))?;
         }
@@ -233,7 +248,8 @@ impl Report<'_> {
         let time_column = if self.basis == TimeBasis::Effective { "effective_at" } else { "at" };
         writeln!(out, "{time_column},{}", self.columns().join(","))?;
         for row in self.rows() {
-            writeln!(out, "{at},{}", row.cells().into_iter().map(csv_cell).collect::<Vec<_>>().join(","))?;
+            let cells = row.cells(&Notation::default()).into_iter().map(csv_cell);
+            writeln!(out, "{at},{}", cells.collect::<Vec<_>>().join(","))?;
         }
         Ok(())
     }

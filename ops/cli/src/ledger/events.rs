@@ -8,6 +8,7 @@ use jangbu_client::{ChangeEvent, Client};
 use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, TransferFlags, TransferId};
 use jangbu_program::{
+    charts::LedgerArgument,
     failure::Failure,
     interruption,
     output::{self, Output},
@@ -15,7 +16,11 @@ use jangbu_program::{
 };
 use jangbu_proto::json::{ChangeEventView, event_kind_name};
 
-use crate::common::query::{ReadConsistency, transfer_id};
+use crate::common::{
+    named_options::ledger_number,
+    notation::Notation,
+    query::{ReadConsistency, transfer_id},
+};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -40,9 +45,9 @@ pub struct Arguments {
     /// Skip events, linked chains and steps that begin before this time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
     since: u64,
-    /// Show only events in this ledger. Default: all ledgers that you have access to.
-    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
-    ledger: u32,
+    /// Show only events in the ledger with this name or number. Default: all ledgers that you have access to.
+    #[arg(long)]
+    ledger: Option<LedgerArgument>,
     /// Maximum number of events. Default: all.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
@@ -70,14 +75,15 @@ impl Arguments {
             Some(id) => EventsStart::Transfer(id),
             None => EventsStart::After(cursor),
         };
+        let client = self.consistency.client(global)?;
         let filter = ChangeEventsFilter {
             start,
             timestamp_min: self.since,
-            ledger: self.ledger,
+            ledger: ledger_number(self.ledger.as_ref(), &client).await?.unwrap_or(0),
             limit,
             ..ChangeEventsFilter::default()
         };
-        let mut reader = self.consistency.client(global)?.follow(filter);
+        let mut reader = client.follow(filter);
         let mut shutdown = interruption::graceful_shutdown("");
         while left > 0 && (has_more || self.follow) {
             let page = tokio::select! {
@@ -94,8 +100,11 @@ impl Arguments {
                 other => other.map_err(connection::failure)?,
             };
             let shown = &page.events[..left.min(page.events.len() as u64) as usize];
-            for event in shown {
-                print(global.output, event)?;
+            if !shown.is_empty() {
+                // The declarations are read for each page, because they can change while the command follows events.
+                let accounts = shown.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
+                let notation = Notation::of_accounts(&client, accounts).await;
+                shown.iter().try_for_each(|event| print(global.output, event, &notation))?;
             }
             left -= shown.len() as u64;
             if let Some(last) = shown.last()
@@ -126,7 +135,7 @@ impl Arguments {
             return format!("--from-transfer {id}");
         }
         let since = if cursor.timestamp < self.since { format!(" --since {}", self.since) } else { String::new() };
-        let ledger = if self.ledger == 0 { String::new() } else { format!(" --ledger {}", self.ledger) };
+        let ledger = self.ledger.as_ref().map(|ledger| format!(" --ledger {ledger}")).unwrap_or_default();
         format!("--cursor {cursor}{since}{ledger}")
     }
 }
@@ -146,17 +155,23 @@ pub async fn read_all(
     }
 }
 
-fn print(format: Output, event: &ChangeEvent) -> Result<(), Failure> {
+fn print(format: Output, event: &ChangeEvent, notation: &Notation) -> Result<(), Failure> {
     match format {
-        Output::Json => output::json_line(&ChangeEventView::from(event)),
+        Output::Json => {
+            let mut view = ChangeEventView::from(event);
+            notation.name_transfer(&mut view.transfer);
+            notation.name_account(&mut view.debit_account);
+            notation.name_account(&mut view.credit_account);
+            output::json_line(&view)
+        }
         Output::Table => output::line(&format!(
             "{}  {:<17}  {}  {} -> {}  {}{}",
             text::timestamp_text(event.timestamp),
             event_kind_name(event.kind),
             event.transfer.id,
-            event.transfer.debit_account_id,
-            event.transfer.credit_account_id,
-            event.transfer.amount,
+            notation.account(event.transfer.debit_account_id),
+            notation.account(event.transfer.credit_account_id),
+            notation.amount(event.transfer.ledger, event.transfer.amount),
             remarks(event),
         )),
     }

@@ -4,22 +4,26 @@
 //! * The exit code is 0 only if the step stands as it was asked for. A repeated hold that has ended is not a success.
 //! * The command never raises the attempt, so repeating a command line is always safe.
 //!
-//! Not here: how options and files become a step (`transaction/arguments.rs`).
+//! Not here: how options and files become a step (`transaction/arguments.rs`, `transaction/request.rs`).
 
 mod arguments;
+mod request;
+mod text;
 
 use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, TransactionArgs};
 use clap::Subcommand;
-use jangbu_client::{Client, StepError, explain_refusal};
+use jangbu_client::{Client, StepError, named::WithName};
 use jangbu_cluster::connection::{self, GlobalOptions};
-use jangbu_ledger::{Name, Step, StepResult, Transaction, Transfer};
+use jangbu_ledger::{Name, Step, StepRefusal, Transfer};
 use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output,
 };
-use jangbu_proto::json::{StepResultView, TransactionView, TransferView};
+use jangbu_proto::json::{StepRefusalView, StepResultView, TransactionView};
+use request::Request;
+use text::{refusal_text, result_text, transaction_text};
 
-use crate::common::query::{ReadConsistency, transfers_text};
+use crate::common::{notation::Notation, query::ReadConsistency};
 
 const RETRY_ADVICE: &str = "run the same command again: it takes effect only once";
 
@@ -27,6 +31,8 @@ const RETRY_ADVICE: &str = "run the same command again: it takes effect only onc
 pub enum Command {
     /// Book a payment atomically, with all its sources and splits.
     #[command(after_help = r#"Examples:
+  # in a declared ledger, with names and decimals
+  jangbu transaction pay top-up-1 --ledger eur --from bank --to wallet:alice --amount 50.00
   # account 7 pays as much as it can, and account 1001 pays the rest
   jangbu transaction pay order-17 --ledger 700 --amount 5000 --from-balance 7 --from 1001 --to 1002 --code 1
   # pay out the entire balance of account 1002
@@ -67,6 +73,7 @@ The command is safe to retry with the same refund id: it refunds only once.")]
     /// Show a transaction: its state, its items and their refunded amounts, and all its legs.
     #[command(after_help = "Example:
   jangbu transaction show ride-17 --ledger 700
+Use -o json to see the id of each leg.
 If the transaction doesn't exist, exits with code 1 and reports the latest refusal of its payment or hold.")]
     Show {
         #[command(flatten)]
@@ -78,48 +85,75 @@ If the transaction doesn't exist, exits with code 1 and reports the latest refus
 
 impl Command {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
-        let step = match self {
-            Command::Pay(args) => args.step().await?,
-            Command::Hold(args) => args.step().await?,
-            Command::Capture(args) => args.step().await?,
-            Command::Void(args) => args.void()?,
-            Command::Refund(args) => args.step().await?,
+        let mut request = match self {
+            Command::Pay(args) => args.request(global).await?,
+            Command::Hold(args) => args.request(global).await?,
+            Command::Capture(args) => args.request(global).await?,
+            Command::Void(args) => args.void(global).await?,
+            Command::Refund(args) => args.request(global).await?,
             Command::Show { transaction, consistency } => {
                 let client = consistency.client(global)?;
-                return show(&client, transaction.ledger, &transaction.transaction_id, global).await;
+                let ledger = transaction.ledger.look_up(&client).await?;
+                return show(&client, ledger, &transaction.transaction_id, global).await;
             }
         };
         // The command prints the legs.
-        let step = Step { include_legs: true, ..step };
-        book(&global.client()?, &step, global).await
+        request.step.include_legs = true;
+        // Options may have changed the step since its body was checked.
+        request.step.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
+        book(&global.client()?, &request, global).await
     }
 }
 
 /// Books a step and prints its result. Then fails unless the step stands as it was asked for.
-async fn book(client: &Client, step: &Step, global: &GlobalOptions) -> Result<(), Failure> {
+async fn book(client: &Client, request: &Request, global: &GlobalOptions) -> Result<(), Failure> {
+    let step = &request.step;
+    let sent = [request.named_step(client)?];
     let subject = format!("the `{}` step of transaction {}", step.kind().name(), step.transaction_id);
     interruption::advise(RETRY_ADVICE);
-    let call = async { client.create_steps(std::slice::from_ref(step)).await.map_err(connection::failure) };
-    let result = match interruption::track(&subject, call).await {
-        Ok(mut results) => results.remove(0),
+    let call = async { client.create_named_steps(&sent).await.map_err(connection::failure) };
+    let WithName { value: result, account_name } = match interruption::track(&subject, call).await {
+        Ok((_, mut results)) => results.remove(0),
         Err(failure) if failure.kind == Kind::OutcomeUnknown => return Err(failure.advise(RETRY_ADVICE)),
         Err(failure) => return Err(failure),
     };
 
-    let view = StepResultView::new(step, &result);
-    if let Err(failure) = output::show(global.output, &view, |_| result_text(step, &result)) {
+    let notation = read_notation(client, &result.legs, result.refusal.as_ref(), account_name.clone()).await;
+    let mut view = StepResultView::new(step, &result);
+    view.legs.iter_mut().flatten().for_each(|leg| notation.name_transfer(leg));
+    let account_name = account_name.unwrap_or_default();
+    view.refusal = result.refusal.as_ref().map(|refusal| StepRefusalView::new(result.status, refusal, account_name));
+    if let Err(failure) = output::show(global.output, &view, |_| result_text(step, &result, &notation)) {
         let message = format!("failed to write the result of {subject} ({}): {failure}", result.status);
         return Err(Failure::new(Kind::OutcomeUnknown, message).advise(RETRY_ADVICE));
     }
     match StepError::of(step.kind(), &result) {
-        Some(error) => Err(failure_of(step, error)),
+        Some(error) => Err(failure_of(step, error, &notation)),
         None => Ok(()),
     }
 }
 
-fn failure_of(step: &Step, error: StepError) -> Failure {
-    let message = error.to_string();
-    let show_command = format!("jangbu transaction show {} --ledger {}", step.transaction_id, step.ledger);
+/// Reads the names in these legs, and adds the name that the node has sent with a refusal.
+async fn read_notation(
+    client: &Client,
+    legs: &[Transfer],
+    refusal: Option<&StepRefusal>,
+    account_name: Option<String>,
+) -> Notation {
+    let mut notation = Notation::of_transfers(client, legs).await;
+    notation.account_names.extend(refusal.and_then(|refusal| refusal.account_id).zip(account_name));
+    notation
+}
+
+fn failure_of(step: &Step, error: StepError, notation: &Notation) -> Failure {
+    let message = match &error {
+        StepError::Refused { status, refusal: Some(refusal), .. } => {
+            refusal_text(step.ledger, *status, refusal, notation)
+        }
+        _ => error.to_string(),
+    };
+    let ledger = notation.ledger(step.ledger);
+    let show_command = format!("jangbu transaction show {} --ledger {ledger}", step.transaction_id);
     let advice = match error {
         StepError::Client(error) => return connection::failure(error),
         StepError::AlreadyBooked(_) => {
@@ -139,48 +173,21 @@ fn failure_of(step: &Step, error: StepError) -> Failure {
 
 /// Prints a transaction with all its steps. If there is none, fails with the latest refusal of its payment or hold.
 async fn show(client: &Client, ledger: u32, id: &Name, global: &GlobalOptions) -> Result<(), Failure> {
-    let transactions = client.transactions(ledger);
+    let transactions = client.ledger(ledger);
     if let Some(transaction) = transactions.get(id.as_str()).await? {
-        let view = TransactionView::new(ledger, id, &transaction);
-        return output::show(global.output, &view, |_| transaction_text(id, &transaction));
+        let notation = Notation::of_transfers(client, transaction.steps.iter().flat_map(|step| &step.legs)).await;
+        let mut view = TransactionView::new(ledger, id, &transaction);
+        view.steps.iter_mut().flat_map(|step| &mut step.legs).for_each(|leg| notation.name_transfer(leg));
+        return output::show(global.output, &view, |_| transaction_text(ledger, id, &transaction, &notation));
     }
-    let message = match transactions.get_refusal(id.as_str()).await? {
-        Some(refusal) => format!(
-            "transaction {id} was refused: {}; nothing is booked, and the latest attempt was number {}",
-            explain_refusal(&refusal),
-            refusal.attempt
-        ),
-        None => format!("transaction {id} not found in ledger {ledger}"),
+    let Some(WithName { value: refusal, account_name }) = transactions.get_refusal(id.as_str()).await? else {
+        let ledger = Notation::read(client, Vec::new()).await.ledger(ledger);
+        return Err(Failure::general(format!("transaction {id} not found in ledger {ledger}")));
     };
-    Err(Failure::general(message))
-}
-
-/// Formats a step's status and its transaction's state, then the amount of each item, then the legs.
-fn result_text(step: &Step, result: &StepResult) -> String {
-    let mut text = format!("{}  {}  {}", step.transaction_id, step.kind().name(), result.status);
-    if let Some(state) = result.state {
-        text += &format!("  the transaction is {}", state.name());
-    }
-    if result.booked {
-        let items = result.items.iter().map(|(name, amount)| [name.to_string(), amount.to_string()]);
-        text += &format!("\n\n{}\n\n{}", output::table(&["item", "amount"], items), legs_text(&result.legs));
-    }
-    text
-}
-
-/// Formats a transaction's state, then the sums of each item, then the legs of all steps.
-fn transaction_text(id: &Name, transaction: &Transaction) -> String {
-    let heading = format!("{id}  {}", transaction.state.name());
-    if transaction.steps.is_empty() {
-        return heading;
-    }
-    let items = transaction.items.iter();
-    let rows = items.map(|item| [item.name.to_string(), item.amount.to_string(), item.refunded.to_string()]);
-    let legs = transaction.steps.iter().flat_map(|step| &step.legs);
-    format!("{heading}\n\n{}\n\n{}", output::table(&["item", "amount", "refunded"], rows), legs_text(legs))
-}
-
-fn legs_text<'a>(legs: impl IntoIterator<Item = &'a Transfer>) -> String {
-    let views: Vec<TransferView> = legs.into_iter().map(TransferView::from).collect();
-    transfers_text(&views)
+    let notation = read_notation(client, &[], Some(&refusal), account_name).await;
+    Err(Failure::general(format!(
+        "transaction {id} was refused: {}; nothing is booked, and the latest attempt was number {}",
+        refusal_text(ledger, refusal.cause, &refusal, &notation),
+        refusal.attempt
+    )))
 }

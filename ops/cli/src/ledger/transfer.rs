@@ -9,13 +9,18 @@ use jangbu_ledger::{
     AccountFlags, AccountId, Amount, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
 use jangbu_program::{
+    charts::LedgerArgument,
     failure::{Failure, Kind},
     interruption, output, text,
 };
 use jangbu_proto::json::{PendingView, TransferView, pending_state_name};
 use serde::Serialize;
 
-use crate::common::query::{ListArgs, ReadConsistency, TextArgs, UserData, account_id, transfer_id, transfers_text};
+use crate::common::{
+    named_options::ChosenLedger,
+    notation::Notation,
+    query::{ListArgs, ReadConsistency, TextArgs, UserData, account_id, transfer_id, transfers_text},
+};
 
 pub(crate) const SEE_REFERENCE: &str = "the status is described in docs/reference/ledger.md";
 pub(crate) const DIFFERENT_TEXT: &str =
@@ -70,12 +75,12 @@ pub struct CreateArgs {
     /// The account to credit.
     #[arg(long, visible_alias = "credit", value_name = "ACCOUNT", value_parser = account_id)]
     to: AccountId,
-    /// The amount, in the ledger's smallest unit.
-    #[arg(long, value_parser = text::number)]
-    amount: u128,
-    /// The ledger of both accounts.
+    /// The amount. It has exactly the declared decimals if --ledger is a name, and otherwise counts minor units.
     #[arg(long)]
-    ledger: u32,
+    amount: String,
+    /// The name or number of the ledger of both accounts.
+    #[arg(long)]
+    ledger: LedgerArgument,
     /// An application-defined code for the type of transfer.
     #[arg(long)]
     code: u16,
@@ -123,7 +128,7 @@ impl CreateArgs {
 pub struct PostArgs {
     #[command(flatten)]
     ids: ResolveArgs,
-    /// The amount to post. The rest is released. Default: the full amount.
+    /// The amount to post, in minor units. The rest is released. Default: the full amount.
     #[arg(long, value_parser = text::number)]
     amount: Option<u128>,
     /// The effective time of the post for reports (RFC 3339, or nanoseconds since 1970). Must be in the past. Default:
@@ -149,7 +154,7 @@ pub struct RefundArgs {
     /// The transfer to refund. For a pending transfer, specify the transfer that posted it.
     #[arg(value_parser = transfer_id)]
     original: TransferId,
-    /// The amount to refund.
+    /// The amount to refund, in minor units.
     #[arg(long, value_parser = text::number, required_unless_present = "all")]
     amount: Option<u128>,
     /// Refund the full remaining amount.
@@ -203,16 +208,17 @@ impl Command {
         match self {
             Command::Create(args) => {
                 let client = global.client()?;
+                let ledger = ChosenLedger::read(&args.ledger, &client).await?;
                 let transfer = Transfer {
                     id: args.id.unwrap_or_else(|| TransferId(client.next_id())),
                     debit_account_id: args.from,
                     credit_account_id: args.to,
-                    amount: Amount(args.amount),
+                    amount: ledger.amount("--amount", &args.amount)?,
                     user_data_128: args.user_data.user_data_128,
                     user_data_64: args.user_data.user_data_64,
                     user_data_32: args.user_data.user_data_32,
                     timeout: args.expires_after,
-                    ledger: args.ledger,
+                    ledger: ledger.number,
                     code: args.code,
                     flags: args.flags(),
                     text: args.text.checked()?,
@@ -243,8 +249,13 @@ impl Command {
             Command::Show { ids, consistency } => show(&ids, &consistency.client(global)?, global).await,
             Command::List(args) => {
                 let client = args.consistency.client(global)?;
-                let transfers = args.window.collect(client.transfer_pages(args.filter())).await?;
-                transfers.show(global.output, transfers_text)?;
+                let transfers = args.window.collect(client.transfer_pages(args.filter(&client).await?)).await?;
+                let notation = Notation::of_transfers(&client, &transfers.items).await;
+                transfers.show(
+                    global.output,
+                    |view| notation.name_transfer(view),
+                    |views| transfers_text(views, &notation),
+                )?;
                 // A post or void doesn't inherit its hold's reference, so the list may lack it.
                 let has_hold = transfers.items.iter().any(|transfer| transfer.flags.contains(TransferFlags::PENDING));
                 if has_hold && global.output == output::Output::Table {
@@ -279,7 +290,9 @@ async fn show(ids: &[TransferId], client: &Client, global: &GlobalOptions) -> Re
     for id in ids {
         found.extend(client.get_transfer(*id).await.map_err(connection::failure)?.value);
     }
-    let transfers: Vec<TransferView> = found.iter().map(|details| TransferView::from(&details.transfer)).collect();
+    let notation = Notation::of_transfers(client, found.iter().map(|details| &details.transfer)).await;
+    let mut transfers: Vec<TransferView> = found.iter().map(|details| TransferView::from(&details.transfer)).collect();
+    transfers.iter_mut().for_each(|view| notation.name_transfer(view));
     let mut payments = Vec::new();
     for details in &found {
         payments.push(payment_of(client, details).await?);
@@ -295,14 +308,19 @@ async fn show(ids: &[TransferId], client: &Client, global: &GlobalOptions) -> Re
             refunds: payment.map(|payment| payment.refunds.iter().map(TransferView::from).collect()),
         });
     }
-    output::show(global.output, &views, |_| details_text(&transfers, &found, &payments))?;
+    output::show(global.output, &views, |_| details_text(&transfers, &found, &payments, &notation))?;
     check_all_found(ids, &found)
 }
 
 /// Formats the table of transfers, then the outcome of each hold, then the refunds of each payment.
-fn details_text(transfers: &[TransferView], found: &[TransferDetails], payments: &[Option<TransferDetails>]) -> String {
-    let mut sections = vec![transfers_text(transfers)];
-    sections.extend(found.iter().filter_map(outcome_text));
+fn details_text(
+    transfers: &[TransferView],
+    found: &[TransferDetails],
+    payments: &[Option<TransferDetails>],
+    notation: &Notation,
+) -> String {
+    let mut sections = vec![transfers_text(transfers, notation)];
+    sections.extend(found.iter().filter_map(|details| outcome_text(details, notation)));
 
     // A hold and its post have the same refunds, which are shown only once.
     let mut shown = BTreeSet::new();
@@ -311,7 +329,7 @@ fn details_text(transfers: &[TransferView], found: &[TransferDetails], payments:
             continue;
         }
         if shown.insert(payment.transfer.id) {
-            sections.push(refunds_text(payment));
+            sections.push(refunds_text(payment, notation));
         }
     }
     sections.join("\n\n")
@@ -338,19 +356,21 @@ async fn payment_of(client: &Client, details: &TransferDetails) -> Result<Option
 }
 
 /// Describes what became of a pending transfer. Returns `None` for any other transfer.
-fn outcome_text(details: &TransferDetails) -> Option<String> {
+fn outcome_text(details: &TransferDetails, notation: &Notation) -> Option<String> {
     let PendingOutcome { state, by } = details.outcome.as_ref()?;
-    let by = by.as_ref().map_or_else(String::new, |by| format!(" by\n{}", transfers_text(&[TransferView::from(by)])));
+    let table = by.as_ref().map(|by| transfers_text(&[TransferView::from(by)], notation));
+    let by = table.map_or_else(String::new, |table| format!(" by\n{table}"));
     Some(format!("hold {}: {}{by}", details.transfer.id, pending_state_name(*state)))
 }
 
-fn refunds_text(details: &TransferDetails) -> String {
+fn refunds_text(details: &TransferDetails, notation: &Notation) -> String {
     let TransferDetails { transfer, refunded, refunds, .. } = details;
     let listed: u128 = refunds.iter().map(|refund| refund.amount.0).sum();
     let which =
         if listed < refunded.0 { format!("; showing the latest {} refunds", refunds.len()) } else { String::new() };
-    let table = transfers_text(&refunds.iter().map(TransferView::from).collect::<Vec<_>>());
-    format!("transfer {}: {refunded} of {} refunded{which}\n{table}", transfer.id, transfer.amount)
+    let table = transfers_text(&refunds.iter().map(TransferView::from).collect::<Vec<_>>(), notation);
+    let [refunded, amount] = [*refunded, transfer.amount].map(|amount| notation.amount(transfer.ledger, amount));
+    format!("transfer {}: {refunded} of {amount} refunded{which}\n{table}", transfer.id)
 }
 
 /// Creates a transfer and prints its result. Fails if the ledger's rules refuse the transfer.
@@ -381,7 +401,9 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &GlobalO
         superseded,
         refundable: refundable.map(|amount| amount.to_string()),
     };
-    let line = |view: &CreateView| format!("{}  {}{}", view.id, view.status, effect(&recorded));
+    let needs_names = global.output == output::Output::Table && !recorded.is_empty();
+    let notation = if needs_names { Notation::of_transfers(client, &recorded).await } else { Notation::default() };
+    let line = |view: &CreateView| format!("{}  {}{}", view.id, view.status, effect(&recorded, &notation));
     if let Err(failure) = output::show(global.output, &view, line) {
         let message = format!("failed to write the result of transfer {} ({}): {failure}", view.id, view.status);
         return Err(Failure::new(Kind::OutcomeUnknown, message).advise(retry_advice));
@@ -528,26 +550,28 @@ async fn as_recorded(client: &Client, transfer: &Transfer) -> Vec<Transfer> {
 }
 
 /// Describes what became of the amount, from what [`as_recorded`] returns.
-fn effect(recorded: &[Transfer]) -> String {
+fn effect(recorded: &[Transfer], notation: &Notation) -> String {
+    let amount = |amount: Amount| notation.amount(recorded[0].ledger, amount);
     match recorded {
         [post, pending] if post.flags.contains(TransferFlags::POST_PENDING_TRANSFER) => {
-            format!("  {} posted, {} released", post.amount, pending.amount.saturating_sub(post.amount))
+            format!("  {} posted, {} released", amount(post.amount), amount(pending.amount.saturating_sub(post.amount)))
         }
-        [refund, _] if refund.flags.contains(TransferFlags::REFUND) => format!("  {} refunded", refund.amount),
+        [refund, _] if refund.flags.contains(TransferFlags::REFUND) => format!("  {} refunded", amount(refund.amount)),
         [control] if control.flags.intersects(TransferFlags::CONTROL) => {
             if let Some(until) = control.closed_until() {
-                return format!("  closed ledger {} until {}", control.ledger, text::timestamp_text(until));
+                let ledger = notation.ledger(control.ledger);
+                return format!("  closed ledger {ledger} until {}", text::timestamp_text(until));
             }
-            let account = control.debit_account_id;
+            let account = notation.account(control.debit_account_id);
             match control.limit() {
-                Some(limit) => format!("  set the limit of account {account} to {limit}"),
+                Some(limit) => format!("  set the limit of account {account} to {}", amount(limit)),
                 None if control.flags.contains(TransferFlags::FREEZING) => format!("  froze account {account}"),
                 None => format!("  unfroze account {account}"),
             }
         }
-        [void, _] => format!("  {} released", void.amount),
-        [transfer] if transfer.flags.contains(TransferFlags::PENDING) => format!("  {} reserved", transfer.amount),
-        [transfer] => format!("  {} transferred", transfer.amount),
+        [void, _] => format!("  {} released", amount(void.amount)),
+        [hold] if hold.flags.contains(TransferFlags::PENDING) => format!("  {} reserved", amount(hold.amount)),
+        [transfer] => format!("  {} transferred", amount(transfer.amount)),
         _ => String::new(),
     }
 }
@@ -559,6 +583,7 @@ mod tests {
     #[test]
     fn the_output_reports_the_effect_on_the_amount() {
         let of = |amount, flags| Transfer { amount: Amount(amount), flags, ..Transfer::default() };
+        let effect = |recorded: &[Transfer]| effect(recorded, &Notation::default());
         let pending = || of(50, TransferFlags::PENDING);
         let post = TransferFlags::POST_PENDING_TRANSFER;
         assert_eq!(effect(&[of(50, TransferFlags::NONE)]), "  50 transferred");

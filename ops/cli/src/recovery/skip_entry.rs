@@ -30,7 +30,7 @@ use jangbu_raft_store::{
 use serde::Serialize;
 
 use crate::{
-    common::query::transfers_text,
+    common::{notation::Notation, query::transfers_text},
     monitoring::inspect::{self, DataDir},
     recovery::recover::is_running,
 };
@@ -343,9 +343,10 @@ fn text_of(report: &Report) -> String {
              `steps` keep their ids: if a retry returns `skipped`, use the next attempt number."
         );
     }
-    let mut text = format!("{pairs}\n\nNot executed if the entry is skipped:\n{}", transfers_text(&report.transfers));
+    let table = |transfers: &[TransferView]| transfers_text(transfers, &Notation::default());
+    let mut text = format!("{pairs}\n\nNot executed if the entry is skipped:\n{}", table(&report.transfers));
     if !report.transfers_existing.is_empty() {
-        text += &format!("\n\nCreated earlier and not affected:\n{}", transfers_text(&report.transfers_existing));
+        text += &format!("\n\nCreated earlier and not affected:\n{}", table(&report.transfers_existing));
     }
     if !report.steps.is_empty() {
         text +=

@@ -82,7 +82,9 @@ impl From<AuditRecord> for Record {
 
 /// Returns the texts that a list shows for a command: its action, its detail and its outcome, in this order.
 fn describe(command: &AdminCommand) -> (String, String, String) {
-    use admin_command::Command::{ChangeSuspension, CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
+    use admin_command::Command::{
+        ChangeSuspension, CreateToken, DeclareLedger, Note, RaiseVersion, RevokeToken, SetQuota,
+    };
     match &command.command {
         Some(Note(note)) => {
             let outcome = if note.outcome.is_empty() { "requested" } else { &note.outcome };
@@ -104,6 +106,9 @@ fn describe(command: &AdminCommand) -> (String, String, String) {
         Some(ChangeSuspension(change)) => {
             let (action, detail) = super::suspend::describe(change);
             (action.into(), detail, "done".into())
+        }
+        Some(DeclareLedger(declare)) => {
+            ("ledger apply".into(), crate::ledger::declaration::describe(declare), "done".into())
         }
         None => ("?".into(), "unknown to this version".into(), String::new()),
     }

@@ -22,13 +22,14 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use jangbu_cluster::connection::GlobalOptions;
 use jangbu_program::{
     failure::Failure,
     issuer::{self, CertificateInfo, Files},
     output::{self, Output},
     text,
 };
-use jangbu_proto::identity::{Grant, Identity, Ledgers, Roles};
+use jangbu_proto::identity::{Grant, Identity, Roles};
 use serde::Serialize;
 
 use crate::security::token;
@@ -120,9 +121,9 @@ pub struct ClientArgs {
     /// Comma-separated roles: reader, writer, freezer, account-admin, operator, auditor, admin, backup.
     #[arg(long, value_name = "ROLES", value_parser = roles)]
     pub roles: Roles,
-    /// Comma-separated ledgers that the roles apply to, or `all`.
+    /// Comma-separated ledgers that the roles apply to, or `all`. A ledger's name is looked up in the cluster.
     #[arg(long, value_name = "LEDGERS", value_parser = token::ledgers)]
-    pub ledgers: Ledgers,
+    pub ledgers: token::GrantedLedgers,
     #[command(flatten)]
     pub dir: DirArg,
     #[command(flatten)]
@@ -146,7 +147,7 @@ fn roles(text: &str) -> Result<Roles, String> {
 
 impl Command {
     /// Issues the certificates that the subcommand asks for, if any, and prints their descriptions.
-    pub fn run(self, output: Output) -> Result<(), Failure> {
+    pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let made = match self {
             Command::Ca(args) => {
                 issuer::create_cas(&args.dir.dir, &args.cluster, args.days)?;
@@ -157,13 +158,13 @@ impl Command {
                 issue(&args.dir.dir, args.id, &hosts(&args.hosts)?, (&args.days).into())?.to_vec()
             }
             Command::Client(args) => {
-                let grant = Grant { name: args.name, roles: args.roles, ledgers: args.ledgers };
+                let grant = Grant { name: args.name, roles: args.roles, ledgers: args.ledgers.resolve(global).await? };
                 vec![issuer::client(&args.dir.dir, grant, (&args.days).into())?]
             }
-            Command::Show(args) => return show(output, &args.files),
+            Command::Show(args) => return show(global.output, &args.files),
         };
         let certificates: Vec<PathBuf> = made.into_iter().map(|files| files.certificate).collect();
-        show(output, &certificates)
+        show(global.output, &certificates)
     }
 }
 

@@ -14,21 +14,25 @@ use clap::{Args, Subcommand};
 use jangbu_cluster::{connection::GlobalOptions, nodes};
 use jangbu_program::{
     atomic_file,
+    charts::{self, LedgerArgument},
     failure::{Failure, IoContext as _, Kind},
     interruption, output, text,
 };
 use jangbu_proto::{
+    chart::Charts,
     cluster::v1,
     identity::{Ledgers, Role},
     token::{self, BearerToken},
 };
 use serde::Serialize;
 
+use crate::common::named_options::one_ledger;
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create a token. Its secret is shown only once, because the cluster stores only a hash.
     #[command(after_help = "Examples:
-  jangbu token create shop --role writer --ledgers 700,710 --out shop.token
+  jangbu token create shop --role writer --ledgers eur,710 --out shop.token
   jangbu token create nightly --role auditor --ledgers all --expires 365d -o json
   jangbu --token-file shop.token --ca certs/client-authority.crt account list --ledger 700
 
@@ -54,9 +58,9 @@ pub struct Create {
     /// reader, writer, freezer, account-admin, operator, auditor, admin or backup.
     #[arg(long, value_name = "ROLE", value_parser = role)]
     role: Role,
-    /// Comma-separated ledgers that the token grants access to, or `all`.
+    /// Comma-separated names or numbers of the ledgers that the token grants access to, or `all`.
     #[arg(long, value_name = "LEDGERS", value_parser = ledgers)]
-    ledgers: Ledgers,
+    ledgers: GrantedLedgers,
     /// When the token expires: a duration (90d, 12h), a time (2027-01-01T00:00:00Z), or `never`.
     #[arg(long, value_name = "WHEN", default_value = "90d", value_parser = expiry)]
     expires: Expiry,
@@ -81,12 +85,36 @@ fn role(text: &str) -> Result<Role, String> {
     text.parse().map_err(|malformed: jangbu_proto::Malformed| malformed.reason)
 }
 
-/// Parses the ledgers that a token or a certificate grants.
-pub fn ledgers(text: &str) -> Result<Ledgers, String> {
-    match text.parse() {
-        Ok(Ledgers::Only(ledgers)) if ledgers.is_empty() => Err("specify at least one ledger, or `all`".into()),
-        Ok(ledgers) => Ok(ledgers),
-        Err(malformed) => Err(malformed.reason),
+/// The ledgers that a token or a certificate grants, as `--ledgers` lists them.
+#[derive(Clone, Debug)]
+pub enum GrantedLedgers {
+    All,
+    Only(Vec<LedgerArgument>),
+}
+
+pub fn ledgers(text: &str) -> Result<GrantedLedgers, String> {
+    if text == "all" {
+        return Ok(GrantedLedgers::All);
+    }
+    let parts = text.split(['+', ',']).filter(|part| !part.is_empty());
+    let ledgers = parts.map(one_ledger).collect::<Result<Vec<_>, _>>()?;
+    if ledgers.is_empty() {
+        return Err("specify at least one ledger, or `all`".into());
+    }
+    Ok(GrantedLedgers::Only(ledgers))
+}
+
+impl GrantedLedgers {
+    /// Returns the numbers that a credential grants. It needs a cluster only if a ledger is given by its name.
+    pub async fn resolve(&self, global: &GlobalOptions) -> Result<Ledgers, Failure> {
+        let GrantedLedgers::Only(ledgers) = self else { return Ok(Ledgers::All) };
+        let has_name = ledgers.iter().any(|ledger| matches!(ledger, LedgerArgument::Name(_)));
+        let charts = if has_name { charts::read(&global.client()?).await? } else { Charts::default() };
+        let mut numbers = Vec::new();
+        for ledger in ledgers {
+            numbers.push(ledger.resolve(&charts)?.to_string());
+        }
+        numbers.join(",").parse::<Ledgers>().map_err(|malformed| Failure::usage(format!("--{malformed}")))
     }
 }
 
@@ -225,6 +253,7 @@ async fn revoke(global: &GlobalOptions, names: &[String]) -> Result<(), Failure>
 /// Generates a secret, registers its hash in the cluster, and shows the secret or saves it in a file. If the call
 /// fails, the file is removed, unless the outcome is unknown.
 async fn create(global: &GlobalOptions, options: Create) -> Result<(), Failure> {
+    let ledgers = options.ledgers.resolve(global).await?;
     let (operator, log_time_ns) = nodes::reachable_with_log_time(global).await?;
     let bearer =
         BearerToken::new(&options.name, rand::random()).map_err(|malformed| Failure::usage(malformed.to_string()))?;
@@ -237,7 +266,7 @@ async fn create(global: &GlobalOptions, options: Create) -> Result<(), Failure> 
         token_id: options.name.clone(),
         secret_hash: bearer.hash().to_vec().into(),
         role: wire(options.role).into(),
-        ledgers: match &options.ledgers {
+        ledgers: match &ledgers {
             Ledgers::All => Vec::new(),
             Ledgers::Only(ledgers) => ledgers.clone(),
         },
@@ -259,7 +288,7 @@ async fn create(global: &GlobalOptions, options: Create) -> Result<(), Failure> 
     let made = CreatedToken {
         name: options.name,
         role: options.role.name(),
-        ledgers: options.ledgers.to_string(),
+        ledgers: ledgers.to_string(),
         expires: text::timestamp_text(expires_at),
         token: if options.out.is_none() { Some(bearer.to_secret().reveal().to_owned()) } else { None },
         file: options.out,

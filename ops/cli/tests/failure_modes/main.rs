@@ -57,6 +57,9 @@ const ASK_A_CLUSTER: &[&str] = &[
     "leader show",
     "leader move",
     "account create --ledger 1 --code 1",
+    "ledger list",
+    "ledger show eur",
+    "account open wallet:alice --ledger eur",
     "account show 1",
     "account history 1",
     "account list",
@@ -107,6 +110,9 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("skip-entry NOWHERE", "NOWHERE"),
     ("upgrade convert NOWHERE --into NOWHERE/2 --node-id 4 --peer-address a:1 --client-address a:2", "NOWHERE"),
     ("transaction pay a --ledger 1 --file NOWHERE", "NOWHERE"),
+    ("ledger init loyalty --currency points", "--decimals"),
+    ("ledger apply NOWHERE", "NOWHERE"),
+    ("ledger from-names NOWHERE", "NOWHERE"),
     ("import NOWHERE --format csv", "NOWHERE"),
     ("migrate assess NOWHERE", "NOWHERE"),
     ("migrate run NOWHERE", "NOWHERE"),
@@ -118,7 +124,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("inspect snapshot NOWHERE", "NOWHERE"),
     ("inspect state NOWHERE", "NOWHERE"),
     ("demo --data NOWHERE", "NOWHERE"),
-    ("console --names NOWHERE", "NOWHERE"),
+    ("console --names NOWHERE", "jangbu ledger from-names"),
     ("completion tcsh", "tcsh"),
 ];
 

@@ -1,7 +1,7 @@
 //! The options of `jangbu transaction`, and the steps that they describe.
 //!
 //! A step with one simple item is described by options alone. Any other step comes from a file with the JSON that the
-//! HTTP API takes, which the node's own parser reads.
+//! HTTP API takes. The options are converted to that JSON, so that both forms have the same rules (`request.rs`).
 
 use std::{
     io::Read as _,
@@ -9,20 +9,27 @@ use std::{
 };
 
 use clap::{ArgGroup, Args};
-use jangbu_ledger::{AccountId, Action, Amount, Item, ItemAmount, Name, RefundItem, Selection, Source, Step, Text};
-use jangbu_program::{failure::Failure, interruption, small_file, text};
-use jangbu_proto::json::{StepRoute, read_step};
+use jangbu_cluster::connection::GlobalOptions;
+use jangbu_ledger::{Action, Name, Text};
+use jangbu_program::{charts::LedgerArgument, failure::Failure, interruption, small_file, text};
+use jangbu_proto::json::StepRoute;
+use serde_json::{Value, json};
 
-use crate::common::query::{TextArgs, account_id};
+use super::request::{Body, Request};
+use crate::common::{
+    named_options::{AccountArgument, ChosenLedger},
+    query::TextArgs,
+};
 
 /// The options that name a transaction.
 #[derive(Debug, Args)]
 pub struct TransactionArgs {
     /// Your id for the transaction, such as an order number: up to 64 characters from A-Za-z0-9._:-
     pub(super) transaction_id: Name,
-    /// The ledger of the transaction and all its accounts.
+    /// The name or number of the ledger. With a name, every amount has exactly the declared decimals, such as 50.00.
+    /// With a number, every amount counts minor units.
     #[arg(long)]
-    pub(super) ledger: u32,
+    pub(super) ledger: LedgerArgument,
 }
 
 /// The options that every step has. An option that is given replaces the same field of a file.
@@ -44,9 +51,9 @@ struct ItemsArgs {
     /// A file containing the JSON body of the HTTP API request, or - for standard input. Options override its fields.
     #[arg(long, group = "items")]
     file: Option<PathBuf>,
-    /// The amount of a single-item step, in the ledger's smallest unit, or `all`.
-    #[arg(long, group = "items", value_parser = item_amount)]
-    amount: Option<ItemAmount>,
+    /// The amount of a single-item step, or `all`. Its form depends on --ledger.
+    #[arg(long, group = "items")]
+    amount: Option<String>,
     /// The item name for a single-item step. Default: empty.
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
     item: Option<Name>,
@@ -57,18 +64,22 @@ struct ItemsArgs {
 struct PartiesArgs {
     /// An account that pays as much as it has available before --from is used. May be repeated; accounts are used in
     /// the order given.
-    #[arg(long, value_name = "ACCOUNT", value_parser = account_id, conflicts_with = "file")]
-    from_balance: Vec<AccountId>,
-    /// The account that pays the rest.
-    #[arg(long, value_name = "ACCOUNT", value_parser = account_id, conflicts_with = "file")]
+    #[arg(long, value_name = "ACCOUNT", conflicts_with = "file")]
+    from_balance: Vec<AccountArgument>,
+    /// The name or id of the account that pays the rest.
+    #[arg(long, value_name = "ACCOUNT", conflicts_with = "file")]
     #[arg(required_unless_present_any = ["file", "from_balance"])]
-    from: Option<AccountId>,
-    /// The account that receives the payment.
-    #[arg(long, value_name = "ACCOUNT", value_parser = account_id)]
+    from: Option<AccountArgument>,
+    /// The name or id of the account that receives the payment.
+    #[arg(long, value_name = "ACCOUNT")]
     #[arg(conflicts_with = "file", required_unless_present = "file")]
-    to: Option<AccountId>,
-    /// An application-defined code for the type of transfer.
-    #[arg(long, conflicts_with = "file", required_unless_present = "file")]
+    to: Option<AccountArgument>,
+    /// The kind of transfer, from the ledger's declaration. If --to is a name, the default is --item up to its first
+    /// colon, or else `payment`.
+    #[arg(long, conflicts_with_all = ["file", "code"])]
+    kind: Option<String>,
+    /// An application-defined code for the type of transfer, instead of --kind.
+    #[arg(long, conflicts_with = "file")]
     code: Option<u16>,
 }
 
@@ -134,130 +145,113 @@ pub struct RefundArgs {
 }
 
 impl PayArgs {
-    pub(super) async fn step(&self) -> Result<Step, Failure> {
-        let step = match &self.items.file {
-            Some(file) => self.common.read(file, StepRoute::PayOrHold).await?,
-            None => self.common.step(Action::Pay { items: vec![self.parties.complete(self.items.only_item())] }),
-        };
-        if matches!(step.action, Action::Hold { .. }) {
+    pub(super) async fn request(&self, global: &GlobalOptions) -> Result<Request, Failure> {
+        let body = self.items.body(StepRoute::PayOrHold, self.parties.item()).await?;
+        let request = self.common.request(&body, self.effective.effective_at, global).await?;
+        if matches!(request.step.action, Action::Hold { .. }) {
             return Err(Failure::usage("the file contains a `hold` field, which isn't allowed in a payment")
                 .advise("remove the field, or use jangbu transaction hold"));
         }
-        self.common.apply_to(self.effective.apply_to(step))
+        Ok(request)
     }
 }
 
 impl HoldArgs {
-    pub(super) async fn step(&self) -> Result<Step, Failure> {
+    pub(super) async fn request(&self, global: &GlobalOptions) -> Result<Request, Failure> {
         // The subcommand says that this is a hold, so a file may leave out the field `hold`, and is then a payment's.
-        let mut step = match &self.items.file {
-            Some(file) => self.common.read(file, StepRoute::PayOrHold).await?,
-            None => self.common.step(Action::Pay { items: vec![self.parties.complete(self.items.only_item())] }),
-        };
-        let timeout = match (self.expires_after, &step.action) {
+        let body = self.items.body(StepRoute::PayOrHold, self.parties.item()).await?;
+        let mut request = self.common.request(&body, None, global).await?;
+        let timeout = match (self.expires_after, &request.step.action) {
             (Some(timeout), _) | (None, &Action::Hold { timeout, .. }) => timeout,
             (None, _) => 0,
         };
-        step.action = Action::Hold { items: step.items().to_vec(), timeout };
-        self.common.apply_to(step)
+        request.step.action = Action::Hold { items: request.step.items().to_vec(), timeout };
+        Ok(request)
     }
 }
 
 impl CaptureArgs {
-    pub(super) async fn step(&self) -> Result<Step, Failure> {
-        let capture = |items| self.common.step(Action::Capture { items });
-        let step = match &self.items.file {
-            Some(file) => self.common.read(file, StepRoute::Capture).await?,
-            None if self.all => capture(Selection::All),
-            None => capture(Selection::Listed(vec![self.items.only_item()])),
-        };
-        self.common.apply_to(self.effective.apply_to(step))
+    pub(super) async fn request(&self, global: &GlobalOptions) -> Result<Request, Failure> {
+        let body = self.items.selection(StepRoute::Capture, self.all).await?;
+        self.common.request(&body, self.effective.effective_at, global).await
     }
 }
 
 impl RefundArgs {
-    pub(super) async fn step(&self) -> Result<Step, Failure> {
-        let refund = |items| self.common.step(Action::Refund { refund_id: self.refund_id.clone(), items });
-        let step = match &self.items.file {
-            Some(file) => self.common.read(file, StepRoute::Refund(self.refund_id.clone())).await?,
-            None if self.all => refund(Selection::All),
-            None => {
-                let Item { name, amount, .. } = self.items.only_item();
-                refund(Selection::Listed(vec![RefundItem { name, amount }]))
-            }
-        };
-        self.common.apply_to(self.effective.apply_to(step))
+    pub(super) async fn request(&self, global: &GlobalOptions) -> Result<Request, Failure> {
+        let body = self.items.selection(StepRoute::Refund(self.refund_id.clone()), self.all).await?;
+        self.common.request(&body, self.effective.effective_at, global).await
     }
 }
 
 impl StepArgs {
-    pub(super) fn void(&self) -> Result<Step, Failure> {
-        self.apply_to(self.step(Action::Void))
+    pub(super) async fn void(&self, global: &GlobalOptions) -> Result<Request, Failure> {
+        self.request(&Body { route: StepRoute::Void, json: String::new(), file: None }, None, global).await
     }
 
-    fn step(&self, action: Action) -> Step {
-        Step::new(self.transaction.ledger, self.transaction.transaction_id.clone(), action)
+    /// Returns the body's step with the attempt, the effective time and the text of the command line.
+    async fn request(
+        &self,
+        body: &Body,
+        effective_at: Option<u64>,
+        global: &GlobalOptions,
+    ) -> Result<Request, Failure> {
+        let given = self.text.checked()?;
+        let client = global.client()?;
+        let ledger = ChosenLedger::read(&self.transaction.ledger, &client).await?;
+        let mut request = body.parse(&ledger, &self.transaction.transaction_id, &client).await?;
+
+        let step = &mut request.step;
+        step.attempt = self.attempt.unwrap_or(step.attempt);
+        step.effective_at = effective_at.or(step.effective_at);
+        let reference = if given.reference().is_empty() { step.text.reference() } else { given.reference() };
+        let memo = if given.memo().is_empty() { step.text.memo() } else { given.memo() };
+        step.text = Text::new(reference, memo).expect("both parts come from valid texts");
+        Ok(request)
+    }
+}
+
+impl ItemsArgs {
+    /// Returns the body of a capture or a refund.
+    async fn selection(&self, route: StepRoute, all: bool) -> Result<Body, Failure> {
+        if all {
+            return Ok(Body { route, json: json!({"all": true}).to_string(), file: None });
+        }
+        self.body(route, json!({})).await
     }
 
-    /// Returns the step that a file describes. The name `-` stands for standard input.
-    async fn read(&self, file: &Path, route: StepRoute) -> Result<Step, Failure> {
-        let (origin, body) = if file == Path::new("-") {
+    /// Returns the body in the file, or else a body whose only item is `item` with `--item` and `--amount`.
+    async fn body(&self, route: StepRoute, mut item: Value) -> Result<Body, Failure> {
+        let Some(file) = &self.file else {
+            item["name"] = self.item.clone().unwrap_or_default().as_str().into();
+            item["amount"] = self.amount.as_deref().expect("--amount is required without --file and --all").into();
+            return Ok(Body { route, json: json!({"items": [item]}).to_string(), file: None });
+        };
+        let (origin, json) = if file == Path::new("-") {
             ("standard input".to_owned(), read_standard_input().await?)
         } else {
             (file.display().to_string(), small_file::read(file)?)
         };
         interruption::check()?;
-        read_step(self.transaction.ledger, self.transaction.transaction_id.clone(), route, body.as_bytes())
-            .map_err(|malformed| Failure::usage(format!("{origin}: {malformed}")))
-    }
-
-    /// Returns the step with the attempt and the text of the command line. Fails if the step is malformed.
-    fn apply_to(&self, mut step: Step) -> Result<Step, Failure> {
-        step.attempt = self.attempt.unwrap_or(step.attempt);
-
-        let given = self.text.checked()?;
-        let reference = if given.reference().is_empty() { step.text.reference() } else { given.reference() };
-        let memo = if given.memo().is_empty() { step.text.memo() } else { given.memo() };
-        step.text = Text::new(reference, memo).expect("both parts come from valid texts");
-
-        step.validate().map_err(|invalid| Failure::usage(invalid.to_string()))?;
-        Ok(step)
-    }
-}
-
-impl ItemsArgs {
-    /// Returns the item that `--item` and `--amount` describe, without accounts.
-    fn only_item(&self) -> Item {
-        Item {
-            name: self.item.clone().unwrap_or_default(),
-            amount: self.amount.expect("--amount is required without --file and --all"),
-            code: None,
-            to: None,
-            sources: Vec::new(),
-            splits: Vec::new(),
-        }
+        Ok(Body { route, json, file: Some(origin) })
     }
 }
 
 impl PartiesArgs {
-    /// Returns the item with these accounts and this code.
-    fn complete(&self, item: Item) -> Item {
-        let mut sources: Vec<Source> = self.from_balance.iter().copied().map(Source::up_to_balance).collect();
-        sources.extend(self.from.map(Source::new));
-        Item { code: self.code, to: self.to, sources, ..item }
-    }
-}
-
-impl EffectiveArgs {
-    fn apply_to(&self, step: Step) -> Step {
-        Step { effective_at: self.effective_at.or(step.effective_at), ..step }
-    }
-}
-
-fn item_amount(amount: &str) -> Result<ItemAmount, String> {
-    match amount {
-        "all" => Ok(ItemAmount::All),
-        number => Ok(ItemAmount::Exactly(Amount(text::number(number)?))),
+    /// Returns the JSON of an item with these accounts, and this kind or code.
+    fn item(&self) -> Value {
+        let up_to_balance =
+            self.from_balance.iter().map(|account| json!({"account_id": account.to_string(), "up_to_balance": true}));
+        let rest = self.from.iter().map(|account| json!({"account_id": account.to_string()}));
+        let sources: Vec<Value> = up_to_balance.chain(rest).collect();
+        let mut item = json!({"sources": sources, "to": self.to.as_ref().map(AccountArgument::to_string)});
+        if let Some(kind) = &self.kind {
+            item["kind"] = kind.as_str().into();
+        }
+        if let Some(code) = self.code {
+            item["code"] = code.into();
+        }
+        item
     }
 }
 

@@ -1,0 +1,127 @@
+//! The command line with declared ledgers: `jangbu ledger`, and names and decimals in the other commands.
+
+use std::fs;
+
+use jangbu_tests::{Cluster, Settings};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::command::{CONFLICT, GENERAL, SUCCESS, USAGE, exits, json_output};
+
+/// Runs commands against a cluster. In a command, `FILE` stands for the file that was written last.
+struct Shell {
+    cluster: Cluster,
+    directory: TempDir,
+}
+
+impl Shell {
+    fn path(&self) -> String {
+        self.directory.path().join("file").display().to_string()
+    }
+
+    fn write(&self, text: &str) {
+        fs::write(self.path(), text).unwrap();
+    }
+
+    /// Runs a command, and checks its exit code and that it prints `expected`. Returns its standard output.
+    fn shows(&self, code: i32, line: &str, expected: &str) -> String {
+        let line = line.replace("FILE", &self.path());
+        let output = exits(code, &self.cluster, &Vec::from_iter(line.split(' ')));
+        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        let is_printed = stdout.contains(expected) || stderr.contains(expected);
+        assert!(is_printed, "jangbu {line} doesn't print `{expected}`:\n{stdout}{stderr}");
+        stdout
+    }
+
+    fn json(&self, line: &str) -> Value {
+        json_output(&self.cluster, &Vec::from_iter(line.split(' ')))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ledger_is_declared_once_and_then_used_by_name() {
+    // Without TLS, each command has all roles, as it has on a `jangbu dev` cluster.
+    let cluster = Cluster::start_with(Settings { tls: false, ..Settings::default() }).await;
+    let shell = Shell { cluster, directory: TempDir::new().unwrap() };
+    declares_once(&shell);
+    pays_exact_amounts_once(&shell);
+    shows_names(&shell);
+    takes_names_in_other_commands(&shell);
+}
+
+fn declares_once(shell: &Shell) {
+    let declaration = shell.shows(SUCCESS, "ledger init eur --currency EUR --time-zone Europe/Berlin", "decimals = 2");
+    shell.write(&format!("\u{feff}{}", declaration.replace('\n', "\r\n")));
+    shell.shows(SUCCESS, "ledger apply FILE --dry-run", "+ accounts.wallet");
+    assert_eq!(shell.json("ledger list"), json!([]));
+    shell.shows(SUCCESS, "ledger apply FILE", "ledger eur (978): declared");
+    shell.shows(SUCCESS, "ledger apply FILE", "unchanged");
+    shell.shows(CONFLICT, "ledger apply FILE --number 979", "has the number 978");
+
+    shell.write(&shell.shows(SUCCESS, "ledger show eur", "[transfers]"));
+    shell.shows(SUCCESS, "ledger apply FILE", "unchanged");
+    shell.write(&declaration.replace("fees = ", "# fees = "));
+    shell.shows(CONFLICT, "ledger apply FILE", "accounts.fees");
+    shell.write(&declaration.replace("Europe/Berlin", "Asia/Seoul"));
+    shell.shows(CONFLICT, "ledger apply FILE", "--correct");
+    shell.shows(SUCCESS, "ledger apply FILE --correct", "- time_zone = \"Europe/Berlin\"");
+    let trail = shell.shows(SUCCESS, "audit list", "eur (978), revision 2");
+    assert_eq!(trail.matches("ledger apply").count(), 2, "{trail}");
+}
+
+fn pays_exact_amounts_once(shell: &Shell) {
+    let top_up = "transaction pay top-up-1 --from bank --to wallet:alice";
+    shell.shows(USAGE, &format!("{top_up} --ledger eur --amount 50"), "exactly 2 decimals");
+    shell.shows(USAGE, &format!("{top_up} --ledger 978 --amount 50.00"), "minor units");
+    shell.shows(USAGE, &format!("{top_up} --ledger eur --amount 50.00 --kind tip"), "top_up");
+    shell.shows(SUCCESS, &format!("{top_up} --ledger eur --amount 50.00"), "created");
+    shell.shows(SUCCESS, &format!("{top_up} --ledger 978 --amount 5000 --kind payment"), "exists");
+
+    let order = |fee: &str| {
+        let splits = json!([{"account_id": "fees", "kind": "fee", "amount": fee}]);
+        let sources = json!([{"account_id": "wallet:alice", "max": "20.00"}]);
+        let items = json!([{"amount": "12.00", "sources": sources, "to": "wallet:bob", "splits": splits}]);
+        json!({"items": items, "conditions": [{"account_id": "wallet:alice", "min_balance": "38.00"}]}).to_string()
+    };
+    shell.write(&order("120"));
+    shell.shows(USAGE, "transaction pay order --ledger eur --file FILE", "exactly 2 decimals");
+    shell.write(&order("1.20"));
+    shell.shows(SUCCESS, "transaction pay order --ledger eur --file FILE", "10.80 EUR");
+    shell.shows(USAGE, "transaction refund order case-1 --ledger eur --amount 2", "exactly 2 decimals");
+    shell.shows(SUCCESS, "transaction refund order case-1 --ledger eur --amount 2.00", "created");
+
+    let overdraft = "transaction pay big --ledger eur --from wallet:alice --to bank --amount 41.00";
+    shell.shows(CONFLICT, overdraft, "from 40.00 EUR to -1.00 EUR");
+    let alice = &shell.json("account show wallet:alice --ledger eur")[0];
+    assert_eq!([&alice["name"], &alice["balance"]], ["wallet:alice", "4000"]);
+}
+
+fn shows_names(shell: &Shell) {
+    let order = shell.shows(SUCCESS, "transaction show order --ledger eur", "wallet:bob");
+    assert!(order.lines().all(|line| line.len() <= 100), "{order}");
+    shell.shows(GENERAL, "transaction show big --ledger eur", "wallet:alice");
+    shell.shows(SUCCESS, "events --ledger eur", "bank -> wallet:alice  50.00 EUR");
+    shell.shows(SUCCESS, "account history wallet:alice --ledger eur --balances", "40.00 EUR");
+    shell.shows(SUCCESS, "account list --ledger eur", "wallet:bob");
+    shell.shows(SUCCESS, "balances --ledger eur --by code", "-50.00 EUR");
+    shell.shows(SUCCESS, "balances --ledger eur --csv", ",-5000,bank");
+}
+
+fn takes_names_in_other_commands(shell: &Shell) {
+    shell.shows(SUCCESS, "account show wallet:carol --ledger eur", "0.00 EUR");
+    shell.shows(SUCCESS, "account open wallet:carol --ledger eur", "created");
+    shell.shows(SUCCESS, "account freeze wallet:carol --against bank --ledger eur", "froze account wallet:carol");
+    shell.shows(USAGE, "account set-limit wallet:bob --against bank --ledger eur --limit 5", "exactly 2 decimals");
+    let close = "close-period --ledger eur --until 2020-01-31 --account bank --against fees";
+    shell.shows(SUCCESS, close, "until 2020-01-31T14:59:59.999999999Z");
+    assert_eq!(shell.json("token create shop --role reader --ledgers eur,7")["ledgers"], "7+978");
+    shell.shows(USAGE, "token create other --role reader --ledgers usd", "isn't declared");
+
+    // A label is kept only in the ledger of its account.
+    shell.shows(SUCCESS, "account create --id 1 --ledger 410 --code 1", "created");
+    shell.write("ledgers.410 = { name = 'Won', currency = 'KRW' }\nledgers.7.currency = 'points'\naccounts.1 = 'Till'");
+    assert!(!shell.shows(SUCCESS, "ledger from-names FILE --ledger 7", "points").contains("Till"));
+    shell.write(&shell.shows(SUCCESS, "ledger from-names FILE --ledger 410", "Till"));
+    shell.shows(SUCCESS, "ledger apply FILE", "ledger won (410): declared");
+    shell.shows(SUCCESS, "account show 1", "Till");
+}
