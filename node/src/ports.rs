@@ -7,6 +7,7 @@ use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 use futures_util::StreamExt as _;
 use jangbu_proto::{
     CLIENT_API_DESCRIPTORS, PEER_MESSAGE_BYTES_MAX,
+    batch::ADMIN_BYTES_MAX,
     cluster::v1::{operator_server::OperatorServer, peer_server::PeerServer},
     jangbu::v1::ledger_server::LedgerServer,
 };
@@ -281,7 +282,7 @@ async fn client_server(
     let service = LedgerService::new(process, group);
     let ledger = LedgerServer::new(LedgerApi { process: process.clone(), service, outcomes: group.outcomes.clone() });
     let routes = Routes::new(ledger.max_decoding_message_size(limits.message_bytes_max))
-        .add_service(operator.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
+        .add_service(operator.max_decoding_message_size(ADMIN_BYTES_MAX))
         .add_service(health_service.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX))
         .add_service(reflection.max_decoding_message_size(SMALL_MESSAGE_BYTES_MAX));
     Ok(Server::with_auth(routes, gate))
