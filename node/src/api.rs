@@ -23,8 +23,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::config::Limits;
 
-/// The size of the largest request to the operator, health and reflection services. Such requests hold only names,
-/// addresses, or the ledgers of a token.
+/// The size of the largest request to the health and reflection services. Such requests hold only names.
 pub const SMALL_MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 /// The longest verification: enough to read terabytes.

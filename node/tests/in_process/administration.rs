@@ -41,6 +41,7 @@ fn told(record: &AuditRecord) -> (String, String) {
         Command::RevokeToken(revoke) => ("token revoke".into(), revoke.token_id),
         Command::SetQuota(quota) => ("quota set".into(), quota.max().to_string()),
         Command::ChangeSuspension(_) => ("suspension".into(), String::new()),
+        Command::DeclareLedger(declare) => ("ledger apply".into(), declare.declaration.unwrap().name),
     }
 }
 
