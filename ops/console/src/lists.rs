@@ -18,6 +18,7 @@ use jangbu_ledger::{Account, AccountId, EVENTS_MAX, Name, QueryFilter, QueryFilt
 use jangbu_program::{charts, failure::Failure, text};
 use jangbu_proto::{
     chart::{self, Charts},
+    convert::u128_from_wire,
     json::{AccountView, TransferView},
 };
 use serde::Serialize;
@@ -87,7 +88,7 @@ pub async fn named_accounts(client: &Client, charts: &Charts, text: &str) -> Res
         let part = text.to_lowercase();
         for ledger in charts.iter() {
             let labels = ledger.labels.iter().filter(|label| label.text.to_lowercase().contains(&part));
-            let ids = labels.filter_map(|label| label.account_id).map(|id| AccountId(id.into()));
+            let ids = labels.map(|label| AccountId(u128_from_wire(&label.account_id)));
             let ids = ids.filter(|id| ![AccountId::ZERO, AccountId::MAX].contains(id));
             candidates.extend(ids.take(LISTED_MAX as usize).map(|id| (ledger.number, id)));
         }

@@ -7,6 +7,7 @@ use jangbu_ledger as product;
 use jangbu_proto::{
     chart::PAYMENT_KIND,
     convert,
+    convert::u128_from_wire,
     jangbu::v1::{self, ledger_client::LedgerClient},
 };
 use jangbu_transport::Channel;
@@ -100,7 +101,7 @@ fn named_step(step: &Step) -> v1::Step {
 }
 
 fn account_name(id: Option<v1::Uint128>) -> String {
-    let named = id.and_then(|id| NamedAccount::find(AccountId(id.into())));
+    let named = NamedAccount::find(AccountId(u128_from_wire(&id)));
     named.expect("the account is in the chart").name.clone()
 }
 

@@ -14,6 +14,7 @@ use std::{
 use jangbu_program::{failure::Failure, small_file::BYTE_ORDER_MARK, text, time_zone::TimeZone};
 use jangbu_proto::{
     chart::{ASSIGNED_CODE_MIN, PAYMENT_KIND},
+    convert::{u128_from_wire, u128_to_wire},
     jangbu::v1::{AccountKind, AccountLabel, AccountType, Declaration, TransferKind},
 };
 use jangbu_raft_store::control::check_declaration;
@@ -207,7 +208,7 @@ pub(super) fn labels(table: &str, rows: &BTreeMap<String, String>) -> Result<Vec
     let mut labels = BTreeMap::new();
     for (key, label) in rows {
         let id = text::id(key).map_err(|reason| format!("{table}.{key}: {reason}"))?;
-        if labels.insert(id, AccountLabel { account_id: Some(id.into()), text: label.clone() }).is_some() {
+        if labels.insert(id, AccountLabel { account_id: u128_to_wire(id), text: label.clone() }).is_some() {
             return Err(format!("{table}.{key}: this account is listed twice"));
         }
     }
@@ -251,7 +252,7 @@ fn settings(declaration: &Declaration) -> Vec<Setting> {
         add("transfers", &kind.name, format!("{{ code = {}{label} }}", kind.code));
     }
     for label in &declaration.labels {
-        add("labels", &label.account_id.map_or(0, u128::from).to_string(), quoted(&label.text));
+        add("labels", &u128_from_wire(&label.account_id).to_string(), quoted(&label.text));
     }
     settings
 }

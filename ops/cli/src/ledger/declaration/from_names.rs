@@ -20,6 +20,7 @@ use jangbu_program::{
 };
 use jangbu_proto::{
     chart,
+    convert::u128_from_wire,
     jangbu::v1::{AccountKind, AccountLabel, AccountType, Declaration, TransferKind},
 };
 use serde::Deserialize;
@@ -92,7 +93,7 @@ impl FromNamesArgs {
 /// Keeps each label only in its account's ledger, because every reader of a ledger can see that ledger's labels. The
 /// names file doesn't say which ledger that is, so this function asks the cluster, if there is one.
 async fn separate_labels(declarations: &mut [Declaration], global: &GlobalOptions) -> Result<(), Failure> {
-    let id_of = |label: &AccountLabel| AccountId(label.account_id.map_or(0, u128::from));
+    let id_of = |label: &AccountLabel| AccountId(u128_from_wire(&label.account_id));
     let ids: Vec<AccountId> = declarations[0].labels.iter().map(id_of).collect();
     let mut ledgers: BTreeMap<AccountId, u32> = BTreeMap::new();
     if global.has_cluster()? {
