@@ -24,7 +24,7 @@ pub struct Operation {
 impl Operation {
     /// Returns whether the operation changes nothing.
     pub fn is_read(&self) -> bool {
-        self.roles == READ
+        self.roles == READ || self.roles == ANY
     }
 }
 
@@ -43,6 +43,8 @@ pub struct Route {
 }
 
 const READ: Roles = Roles::of([Role::Reader, Role::Writer, Role::Freezer, Role::AccountAdmin, Role::Auditor]);
+/// Admins and operators read declarations too, because their commands accept the names of ledgers.
+const ANY: Roles = Roles::of(Role::ALL);
 const WRITE: Roles = Roles::of([Role::Writer]);
 /// The events of a request decide which of these roles it needs: see `Authorization::check_roles`.
 const WRITE_OR_CONTROL: Roles = Roles::of([Role::Writer, Role::Freezer, Role::AccountAdmin]);
@@ -255,7 +257,7 @@ pub const OPEN_NAMED_ACCOUNT: Operation = Operation {
 pub const LIST_LEDGERS: Operation = Operation {
     grpc_path: "/jangbu.v1.Ledger/ListLedgers",
     routes: &[Route { method: "GET", path: "/v1/ledgers", endpoint: Endpoint::ListLedgers }],
-    roles: READ,
+    roles: ANY,
     metric: "list_ledgers",
 };
 

@@ -159,20 +159,23 @@ impl<'a> Resolver<'a> {
         self.accounts
     }
 
-    /// Returns the code of an item or a split, which may have a `code` or a `kind`. If it has neither and pays a named
-    /// account, its kind follows from the item's name.
+    /// Returns the code of an item or a split, which may have a `code` or a `kind`. If it has neither, but
+    /// `has_default` is set, its kind follows from the item's name.
+    ///
+    /// Only a leg to a named account has a default. A captured item without sources has none, because it is a held
+    /// item, which keeps its code.
     #[inline]
     pub(crate) fn leg_code(
         &mut self,
         code: Option<u16>,
         kind: Option<&str>,
-        is_payee_named: bool,
+        has_default: bool,
         item: &Name,
     ) -> Result<Option<u16>, Malformed> {
         let resolved = match (code, kind) {
             (Some(_), Some(_)) => Err("must not be set together with `code`".to_owned()),
             (None, Some(kind)) => self.transfer_code(kind),
-            (None, None) if is_payee_named => self.default_code(item),
+            (None, None) if has_default => self.default_code(item),
             (_, None) => return Ok(code),
         };
         resolved.map(Some).map_err(|reason| Malformed::new("kind", reason))

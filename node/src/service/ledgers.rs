@@ -17,7 +17,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::control::VERSION_WITH_NAMES;
 
-use super::{CallContext, LedgerService};
+use super::{CallContext, LedgerService, opening::mismatch};
 use crate::{error::CallError, group::read_index::ReadAt};
 
 /// A parsed request that has only numbers, and the accounts that it had named.
@@ -103,7 +103,8 @@ impl LedgerService {
         Ok(resolved.await?.accounts.pop().expect("one name, one account"))
     }
 
-    /// Returns a named account. If it hasn't been opened, it has zero balances and the timestamp 0.
+    /// Returns a named account. If it hasn't been opened, it has zero balances and the timestamp 0. Fails if the
+    /// account doesn't match its kind, because it could be overdrawn without anyone noticing.
     pub async fn get_named_account(
         &self,
         call: &CallContext,
@@ -111,8 +112,11 @@ impl LedgerService {
         named: &NamedAccount,
     ) -> Result<(ReadAt, Account), CallError> {
         let (at, found) = self.lookup_accounts(call, consistency, vec![named.id]).await?;
-        let opened = found.into_iter().find(|account| account.ledger == named.ledger);
-        Ok((at, opened.unwrap_or_else(|| named.to_account())))
+        match found.into_iter().find(|account| account.ledger == named.ledger) {
+            Some(account) if named.matches(&account) => Ok((at, account)),
+            Some(_) => Err(mismatch(named)),
+            None => Ok((at, named.to_account())),
+        }
     }
 
     /// Blocks on a quorum until this replica has applied all that is committed. It is admitted as a read.

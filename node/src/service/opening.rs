@@ -301,12 +301,13 @@ fn opening_request(named: &[&NamedAccount]) -> PackedRequest {
     PackedRequest::new(Operation::CreateAccounts, Packed::of_accounts(&accounts)).expect("the accounts fit a request")
 }
 
-fn mismatch(account: &NamedAccount) -> CallError {
+/// Returns the error for an account that a numeric request has created with other fields than its kind requires.
+pub(super) fn mismatch(account: &NamedAccount) -> CallError {
     let NamedAccount { id, name, code, flags, .. } = account;
     let limit_flag = flags.names().next().unwrap_or("no flag that limits its balance");
     let message = format!(
         "the account `{name}` exists, but doesn't match its kind, which requires the code {code} and {limit_flag}; \
-         use another key, or use the account's id {id}"
+         close that account (id {id}), and use another key"
     );
     CallError::precondition(reason::REFUSED, message)
 }

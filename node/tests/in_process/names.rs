@@ -211,11 +211,24 @@ async fn an_account_must_match_its_kind_but_may_be_closed_frozen_or_given_a_limi
     assert_eq!(cluster.http(1, "PUT", &path, Some(&unlimited)).await.status, 201);
     assert_problem(&cluster.pay_in_eur("overdraft", "wallet:eve", "bank").await, 400, "REFUSED");
     assert_problem(&cluster.in_eur("PUT", "accounts/wallet:eve", None).await, 400, "REFUSED");
+    assert_problem(&cluster.in_eur("GET", "accounts/wallet:eve", None).await, 400, "REFUSED");
 
     // A client must not be told that nothing was done if the numeric form has been booked.
     let numeric = numeric_payment("wallet:eve", "bank");
     assert_eq!(cluster.in_eur("PUT", "transactions/overdraft", Some(&numeric)).await.status, 201);
     assert_eq!(cluster.pay_in_eur("overdraft", "wallet:eve", "bank").await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_capture_that_names_the_payee_of_a_held_item_keeps_its_code() {
+    let cluster = Cluster::with_eur(1).await;
+    let held = json!({"amount": "10", "code": 7, "sources": [{"account_id": "bank"}], "to": "wallet:alice"});
+    let hold = json!({"items": [held], "hold": {}});
+    assert_eq!(cluster.in_eur("PUT", "transactions/ride", Some(&hold)).await.status, 201);
+    for (to, status) in [("wallet:alice".to_owned(), 201), (id_of("wallet:alice"), 200)] {
+        let capture = json!({"items": [{"amount": "10", "to": to}]});
+        assert_eq!(cluster.in_eur("PUT", "transactions/ride/capture", Some(&capture)).await.status, status);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

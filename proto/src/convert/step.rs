@@ -78,7 +78,8 @@ fn read_step(wire: &v1::Step, names: &mut Resolver<'_>) -> Result<Step, Malforme
 }
 
 fn read_action(wire: &step::Action, names: &mut Resolver<'_>) -> Result<Action, Malformed> {
-    let item = |item: &v1::Item| read_item(item, names);
+    let is_capture = matches!(wire, step::Action::Capture(_));
+    let item = |item: &v1::Item| read_item(item, is_capture, names);
     Ok(match wire {
         step::Action::Pay(pay) => Action::Pay { items: read_list("items", &pay.items, item)? },
         step::Action::Hold(hold) => {
@@ -107,13 +108,14 @@ pub(crate) fn selection<T>(items: Vec<T>, all: bool) -> Result<Selection<T>, Mal
     }
 }
 
-fn read_item(wire: &v1::Item, names: &mut Resolver<'_>) -> Result<Item, Malformed> {
+fn read_item(wire: &v1::Item, is_capture: bool, names: &mut Resolver<'_>) -> Result<Item, Malformed> {
     let name = name_from_wire("name", &wire.name)?;
     let code = wire.code.map(|code| u16_from_wire("code", code)).transpose()?;
+    let is_held = is_capture && wire.sources.is_empty();
     Ok(Item {
         amount: read_amount(wire.amount, wire.all)?,
         to: read_payee(wire, names).map_err(|reason| Malformed::new("to_name", reason))?,
-        code: names.leg_code(code, unless_empty(&wire.kind), !wire.to_name.is_empty(), &name)?,
+        code: names.leg_code(code, unless_empty(&wire.kind), !wire.to_name.is_empty() && !is_held, &name)?,
         sources: read_list("sources", &wire.sources, |source| read_source(source, names))?,
         splits: read_list("splits", &wire.splits, |split| read_split(split, &name, names))?,
         name,

@@ -177,7 +177,7 @@ fn read_action(
     refund_id: Name,
     names: &mut Resolver<'_>,
 ) -> Result<Action, Malformed> {
-    let item = |tree: &Tree<'_>| read_item(tree, names);
+    let item = |tree: &Tree<'_>| read_item(tree, kind, names);
     Ok(match kind {
         StepKind::Pay => Action::Pay { items: fields.list("items", item)? },
         StepKind::Hold => {
@@ -207,30 +207,38 @@ fn read_selection<T>(
     convert::selection(items, is_chosen(fields, "all")?)
 }
 
-fn read_item(tree: &Tree<'_>, names: &mut Resolver<'_>) -> Result<Item, Malformed> {
+fn read_item(tree: &Tree<'_>, step: StepKind, names: &mut Resolver<'_>) -> Result<Item, Malformed> {
     let fields = tree.object(&["name", "amount", "code", "to", "sources", "splits", "kind"])?;
     let name = fields.optional("name", name)?.unwrap_or_default();
+    let amount = fields.required("amount", item_amount)?;
+    let to = fields.optional("to", |value| account_id(value, names))?;
+    let sources = fields.list("sources", |tree| read_source(tree, names))?;
+    let is_held = step == StepKind::Capture && sources.is_empty();
     Ok(Item {
-        amount: fields.required("amount", item_amount)?,
-        to: fields.optional("to", |value| account_id(value, names))?,
-        code: read_code(&fields, "to", &name, names)?,
-        sources: fields.list("sources", |tree| read_source(tree, names))?,
+        amount,
+        to,
+        code: read_code(&fields, is_name(&fields, "to")? && !is_held, &name, names)?,
+        sources,
         splits: fields.list("splits", |tree| read_split(tree, &name, names))?,
         name,
     })
 }
 
-/// Returns the code of an item or of one of its splits. `payee` is the field with the account that is paid.
+/// Returns whether a field has an account's name.
+fn is_name(fields: &Object<'_>, field: &str) -> Result<bool, Malformed> {
+    Ok(fields.optional(field, |value| value.text().map(is_account_name))?.unwrap_or(false))
+}
+
+/// Returns the code of an item or of one of its splits.
 fn read_code(
     fields: &Object<'_>,
-    payee: &str,
+    has_default: bool,
     item: &Name,
     names: &mut Resolver<'_>,
 ) -> Result<Option<u16>, Malformed> {
     let code = fields.optional("code", |value| value.number())?;
     let kind = fields.optional("kind", |value| value.text().map(str::to_owned))?;
-    let is_payee_named = fields.optional(payee, |value| value.text().map(is_account_name))?.unwrap_or(false);
-    names.leg_code(code, kind.as_deref(), is_payee_named, item)
+    names.leg_code(code, kind.as_deref(), has_default, item)
 }
 
 fn read_refund_item(tree: &Tree<'_>) -> Result<RefundItem, Malformed> {
@@ -253,7 +261,7 @@ fn read_split(tree: &Tree<'_>, item: &Name, names: &mut Resolver<'_>) -> Result<
     let amount = fields.optional("amount", |value| value.decimal_string())?;
     let share = fields.optional("share", share)?;
     let account_id = fields.required("account_id", |value| account_id(value, names))?;
-    let code = read_code(&fields, "account_id", item, names)?;
+    let code = read_code(&fields, is_name(&fields, "account_id")?, item, names)?;
     Ok(Split {
         account_id,
         code: code.ok_or_else(|| Malformed::new("code", "is missing"))?,
