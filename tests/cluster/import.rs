@@ -271,6 +271,29 @@ async fn each_row_gets_the_decimals_and_the_time_zone_of_its_declared_ledger() {
     assert_eq!(read(&cluster, "account show 4")[0]["balance"], "1300");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_amount_in_the_currency_is_not_booked_as_minor_units_of_a_declared_ledger() {
+    let cluster = one_node().await;
+    declare(&cluster, "name = 'eur'\nnumber = 978\ncurrency = 'EUR'\ndecimals = 2");
+    let accounts = "id,ledger,code\n1,978,1\n2,978,1\n";
+    let rows = |amount: &str| format!("{HEADER}\n1,1,2,\"{amount}\",978,1\n");
+    for (amount, options, reason) in [
+        ("€1,250.00", "--currency € --amount-format 1,234.56", "specify --in-currency"),
+        ("50,00", "--amount-format 1.234,56", "specify --in-currency"),
+        ("€50", "--currency €", "specify --in-currency"),
+        ("50 EUR", "--currency EUR", "specify --in-currency"),
+        ("50.00 USD", "--currency USD --in-currency", "is declared in EUR"),
+    ] {
+        let refused = run(USAGE, &cluster, &format!("{} {options}", command(&cluster, accounts, &rows(amount))));
+        assert!(String::from_utf8_lossy(&refused.stdout).contains(reason), "{refused:?}");
+    }
+    assert_eq!(read(&cluster, "account list"), json!([]));
+
+    import(SUCCESS, &cluster, accounts, &rows("€1,250.00"), "--currency € --amount-format 1,234.56 --in-currency");
+    let in_cents = import(SUCCESS, &cluster, accounts, &rows("125,000"), "--amount-format 1,234.56");
+    assert_eq!(loaded(&in_cents), (0, 1));
+}
+
 /// Applies a declaration that is given as TOML.
 pub(crate) fn declare(cluster: &Cluster, declaration: &str) {
     let path = cluster.node(1).data.with_file_name("ledger.toml");

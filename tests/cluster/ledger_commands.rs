@@ -47,6 +47,8 @@ async fn a_ledger_is_declared_once_and_then_used_by_name() {
     pays_exact_amounts_once(&shell);
     shows_names(&shell);
     takes_names_in_other_commands(&shell);
+    posts_and_refunds_in_the_currency(&shell);
+    explains_mistakes(&shell);
 }
 
 fn declares_once(shell: &Shell) {
@@ -124,4 +126,28 @@ fn takes_names_in_other_commands(shell: &Shell) {
     shell.write(&shell.shows(SUCCESS, "ledger from-names FILE --ledger 410", "Till"));
     shell.shows(SUCCESS, "ledger apply FILE", "ledger won (410): declared");
     shell.shows(SUCCESS, "account show 1", "Till");
+}
+
+fn posts_and_refunds_in_the_currency(shell: &Shell) {
+    shell.shows(SUCCESS, "account create --id 2 --ledger eur --code 1", "created");
+    shell.shows(SUCCESS, "account create --id 3 --ledger eur --code 1", "created");
+    let hold = "transfer create --id 301 --from 2 --to 3 --ledger eur --code 1 --amount 80.00 --pending";
+    shell.shows(SUCCESS, hold, "80.00 EUR reserved");
+    for command in ["transfer post 301 --id 302", "transfer refund 302 --id 303"] {
+        shell.shows(USAGE, &format!("{command} --ledger eur --amount 50"), "exactly 2 decimals");
+        shell.shows(USAGE, &format!("{command} --ledger won --amount 50"), "not in ledger won");
+        shell.shows(USAGE, &format!("{command} --amount 50.00"), "minor units");
+        shell.shows(SUCCESS, &format!("{command} --ledger eur --amount 50.00"), "50.00 EUR");
+        shell.shows(SUCCESS, &format!("{command} --amount 5000"), "exists");
+    }
+}
+
+fn explains_mistakes(shell: &Shell) {
+    shell.shows(USAGE, "account show 1 --ledger eur", "account 1 is in ledger 410");
+    shell.write("name = 'shop'\nnumber = 978\ncurrency = 'EUR'\ndecimals = 2");
+    shell.shows(CONFLICT, "ledger apply FILE", "choose another `number`");
+    fs::write(shell.path(), b"\xff\xfen\0").unwrap();
+    shell.shows(USAGE, "ledger apply FILE", "save it as UTF-8");
+    shell.write("ledgers.840.currency = 'USD'");
+    shell.shows(SUCCESS, "ledger from-names FILE", "ISO 4217 gives 2 for USD");
 }

@@ -213,7 +213,7 @@ fn the_bank_statement_of_the_help_text_is_loaded_by_its_command() {
     let (command, _) = rest.split_once("If one column").expect("and another command");
     let statement: String = statement.lines().map(|line| format!("{}\n", line.trim())).collect();
     let file = Sample::new("statement.csv", &statement);
-    let accounts = Sample::new("statement-accounts.csv", "id,ledger,code\n41,700,1\n9000,700,1\n");
+    let accounts = Sample::new("statement-accounts.csv", "id,ledger,code\n41,392,1\n9000,392,1\n");
     let words = command.split_whitespace().filter(|word| *word != "\\").skip(1);
     let words = words.map(|word| match word {
         "statement.csv" => file.path(),

@@ -15,13 +15,16 @@ const IN_CURRENCY: &str = "--in-currency (in a migration file, `in_currency = tr
 /// Returns whether the options can't be applied or checked without the declarations.
 pub fn are_required(reading: &CsvOptions) -> bool {
     let has_ledger_name = reading.set.get("ledger").is_some_and(|ledger| chart::is_word(ledger));
-    has_ledger_name || !matches!(reading.scale, Scale::All(0))
+    // These options accept `50.00` and `€50`, which aren't minor units if the ledger is declared with decimals.
+    let accepts_major_units = reading.notation.is_some() || reading.currency.is_some();
+    has_ledger_name || accepts_major_units || !matches!(reading.scale, Scale::All(0))
 }
 
-/// Adds the declared decimals and time zones to the options, and resolves the name in `--set ledger=NAME`.
+/// Adds the declared decimals, currencies and time zones to the options, and resolves the name in `--set ledger=NAME`.
 pub fn apply(charts: &Charts, reading: &mut CsvOptions) -> Result<(), Failure> {
     for declaration in charts.iter() {
         reading.declared_decimals.insert(declaration.number, declaration.decimals);
+        reading.declared_currencies.insert(declaration.number, declaration.currency.clone());
         if !declaration.time_zone.is_empty() {
             let zone = declaration.time_zone.parse().map_err(|reason: String| Failure::general(reason))?;
             reading.declared_time_zones.insert(declaration.number, zone);
@@ -47,7 +50,7 @@ pub fn check_scale(reading: &CsvOptions, ledgers: &BTreeSet<u32>) -> Result<(), 
             undeclared.push(ledger.to_string());
             continue;
         };
-        // A scale of 0 reads minor units, which is right for every ledger.
+        // A scale of 0 reads minor units, and the parser refuses a cell that is written in the currency.
         if let Some(places @ 1..) = reading.scale.of(ledger)
             && places != decimals
         {
@@ -74,7 +77,22 @@ pub fn check_scale(reading: &CsvOptions, ledgers: &BTreeSet<u32>) -> Result<(), 
 mod tests {
     use std::collections::BTreeMap;
 
+    use jangbu_formats::import::extract::{Extract, Origin};
+
     use super::*;
+
+    #[test]
+    fn a_query_with_decimals_is_not_read_as_minor_units_of_a_declared_ledger() {
+        let reading = CsvOptions { declared_decimals: BTreeMap::from([(410, 0), (978, 2)]), ..CsvOptions::default() };
+        for (amount, ledger, is_accepted) in
+            [("50.00", 978, false), ("5000", 978, true), ("50.00", 410, true), ("50.00", 1, true)]
+        {
+            let header = "id,debit_account_id,credit_account_id,amount,ledger,code,position";
+            let rows = format!("{header}\n1,2,3,{amount},{ledger},1,1\n");
+            let extract = Extract::read(rows.as_bytes(), None::<&[u8]>, &reading, Origin::Query, false).unwrap();
+            assert_eq!(extract.problems.is_empty(), is_accepted, "{amount} in ledger {ledger}");
+        }
+    }
 
     #[test]
     fn a_scale_must_agree_with_the_declarations_and_covers_at_most_one_undeclared_ledger() {

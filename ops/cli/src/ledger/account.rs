@@ -96,7 +96,7 @@ pub struct ShowArgs {
     /// Account ids, or names with --ledger.
     #[arg(required = true)]
     accounts: Vec<AccountArgument>,
-    /// The name or number of the ledger in which to look up names.
+    /// The name or number of the ledger of all the accounts. Names are looked up in this ledger.
     #[arg(long)]
     ledger: Option<LedgerArgument>,
     /// Show only the posted balances as of this past time, inclusive: RFC 3339, nanoseconds since 1970, or the end of a
@@ -276,6 +276,12 @@ async fn show(args: ShowArgs, global: &GlobalOptions) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
     let ledger = ledger_number(args.ledger.as_ref(), &client).await?;
     let (ids, accounts) = read_accounts(&args.accounts, ledger, &client).await?;
+    if let Some(ledger) = ledger
+        && let Some(other) = accounts.iter().find(|account| account.ledger != ledger)
+    {
+        let message = format!("account {} is in ledger {}, not in ledger {ledger}", other.id, other.ledger);
+        return Err(Failure::usage(message).advise("check the account's id, or omit --ledger"));
+    }
     match args.at {
         Some(end) => show_at(&ids, &accounts, end.timestamp(ledger, &client).await?, &client, global).await,
         None => show_now(&ids, &accounts, &client, global).await,

@@ -128,10 +128,13 @@ async fn apply(args: ApplyArgs, global: &GlobalOptions) -> Result<(), Failure> {
             output::line(&changes.join("\n"))?;
         }
         let declare = DeclareLedger { declaration: Some(new), correct: args.correct };
-        check_change(old, &declare).map_err(|reason| {
-            Failure::new(Kind::Conflict, reason)
-                .advise("nothing was changed; compare the file with the declaration: jangbu ledger show NAME")
-        })?;
+        let is_number_taken = old.is_some() && charts.named(&written.name).is_none();
+        let advice = if is_number_taken {
+            "nothing was changed; to declare a new ledger, choose another `number` than those in `jangbu ledger list`"
+        } else {
+            "nothing was changed; compare the file with the declaration: jangbu ledger show NAME"
+        };
+        check_change(old, &declare).map_err(|reason| Failure::new(Kind::Conflict, reason).advise(advice))?;
         if !args.dry_run {
             send(declare, global).await?;
         }

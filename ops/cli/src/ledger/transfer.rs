@@ -128,9 +128,13 @@ impl CreateArgs {
 pub struct PostArgs {
     #[command(flatten)]
     ids: ResolveArgs,
-    /// The amount to post, in minor units. The rest is released. Default: the full amount.
-    #[arg(long, value_parser = text::number)]
-    amount: Option<u128>,
+    /// The amount to post. It has exactly the declared decimals if --ledger is a name, and otherwise counts minor
+    /// units. The rest is released. Default: the full amount.
+    #[arg(long)]
+    amount: Option<String>,
+    /// The name or number of the ledger, which must be the ledger of the pending transfer.
+    #[arg(long)]
+    ledger: Option<LedgerArgument>,
     /// The effective time of the post for reports (RFC 3339, or nanoseconds since 1970). Must be in the past. Default:
     /// now.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
@@ -154,9 +158,13 @@ pub struct RefundArgs {
     /// The transfer to refund. For a pending transfer, specify the transfer that posted it.
     #[arg(value_parser = transfer_id)]
     original: TransferId,
-    /// The amount to refund, in minor units.
-    #[arg(long, value_parser = text::number, required_unless_present = "all")]
-    amount: Option<u128>,
+    /// The amount to refund. It has exactly the declared decimals if --ledger is a name, and otherwise counts minor
+    /// units.
+    #[arg(long, required_unless_present = "all")]
+    amount: Option<String>,
+    /// The name or number of the ledger, which must be the ledger of the original transfer.
+    #[arg(long)]
+    ledger: Option<LedgerArgument>,
     /// Refund the full remaining amount.
     #[arg(long, conflicts_with = "amount")]
     all: bool,
@@ -228,7 +236,7 @@ impl Command {
             }
             Command::Post(args) => {
                 let client = global.client()?;
-                let amount = args.amount.map_or(Amount::MAX, Amount);
+                let amount = amount_of(args.ids.pending, args.amount, args.ledger, &client).await?;
                 let flags = TransferFlags::POST_PENDING_TRANSFER;
                 let post = resolving(&client, args.ids, amount, flags)?;
                 create(&client, backdated(post, args.effective_at), global).await
@@ -240,7 +248,8 @@ impl Command {
             }
             Command::Refund(args) => {
                 let client = global.client()?;
-                let amount = if args.all { Amount::MAX } else { Amount(args.amount.expect("required without --all")) };
+                debug_assert_eq!(args.all, args.amount.is_none());
+                let amount = amount_of(args.original, args.amount, args.ledger, &client).await?;
                 let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
                 let refund = Transfer::refund(id, args.original, amount);
                 let refund = Transfer { code: args.code, text: args.text.checked()?, ..refund };
@@ -268,6 +277,35 @@ impl Command {
             }
         }
     }
+}
+
+/// Returns how much of `original` to post or refund, which is all of it if no amount is written. Fails if `ledger` is
+/// given and isn't the ledger of `original`.
+async fn amount_of(
+    original: TransferId,
+    written: Option<String>,
+    ledger: Option<LedgerArgument>,
+    client: &Client,
+) -> Result<Amount, Failure> {
+    let chosen = match &ledger {
+        Some(ledger) => ChosenLedger::read(ledger, client).await?,
+        None => ChosenLedger::by_number(0),
+    };
+    let amount = match written {
+        Some(written) => chosen.amount("--amount", &written)?,
+        None => Amount::MAX,
+    };
+    let Some(ledger) = ledger else { return Ok(amount) };
+
+    let found = client.lookup_transfers(&[original]).await.map_err(connection::failure)?.value;
+    let Some(transfer) = found.first() else {
+        return Err(Failure::general(format!("transfer {original} not found")));
+    };
+    if transfer.ledger != chosen.number {
+        let message = format!("transfer {original} is in ledger {}, not in ledger {ledger}", transfer.ledger);
+        return Err(Failure::usage(message).advise("check the transfer's id and --ledger"));
+    }
+    Ok(amount)
 }
 
 /// Applies the option `--effective-at`, if it was given.

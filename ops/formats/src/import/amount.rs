@@ -205,6 +205,11 @@ fn distinct_readings(text: &str) -> Vec<(String, Notation)> {
     readings
 }
 
+/// Returns whether `text` has the decimal separator of `notation`, or a point if there is no notation.
+pub(super) fn has_decimal_separator(text: &str, notation: Option<Notation>) -> bool {
+    text.contains(notation.map_or('.', |notation| notation.decimal))
+}
+
 const SYNTAX_ADVICE: &str = "use digits, with a leading minus sign for negative amounts and no brackets; specify a \
     currency symbol with --currency";
 
@@ -241,7 +246,7 @@ fn read_without_notation(plain: &str, notation: Notation, scale: u32) -> Result<
     let finer = text::decimal(plain, places)?;
     Err(format!(
         "`{plain}` has more than {scale} decimal places: it is {finer} with --in-currency if its ledger has {places} \
-         decimals, but {amount} with --amount-format \"{notation}\""
+         decimals, but {amount} with --amount-format \"{notation}\" only if its ledger isn't declared with decimals"
     ))
 }
 
@@ -282,6 +287,7 @@ mod tests {
         }
         let zeros = read("100.00", None, 0).unwrap_err();
         assert!(zeros.contains("10000 with --in-currency if its ledger has 2 decimals, but 100 with"), "{zeros}");
+        assert!(zeros.ends_with("only if its ledger isn't declared with decimals"), "{zeros}");
     }
 
     #[test]

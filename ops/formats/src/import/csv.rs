@@ -48,8 +48,8 @@ use crate::failure::Failure;
 
 /// The options that say how to read the tables.
 ///
-/// A table of accounts has a header with its fields' names, so only `notation`, `scale`, `multiline`, `text_ids` and
-/// `currency` apply to it.
+/// A table of accounts has a header with its fields' names, so only `notation`, `scale`, `multiline`, `text_ids`,
+/// `currency` and `declared_decimals` apply to it.
 #[derive(Clone, Debug, Default)]
 pub struct CsvOptions {
     /// The name of the column that holds a field, by the field's name.
@@ -71,6 +71,8 @@ pub struct CsvOptions {
     pub declared_time_zones: BTreeMap<u32, TimeZone>,
     /// The decimals of the declared ledgers, by number, with which a nonzero scale must agree.
     pub declared_decimals: BTreeMap<u32, u32>,
+    /// The currencies of the declared ledgers, by number, with which a code in `currency` must agree.
+    pub declared_currencies: BTreeMap<u32, String>,
     /// Pairs of the direction column's name and a value that marks a row as moving from the credit to the debit
     /// account.
     pub reverse_if: Vec<(String, String)>,
@@ -115,8 +117,8 @@ impl CsvOptions {
 
     /// Returns only the options that apply to the table of accounts.
     pub(super) fn for_accounts(&self) -> CsvOptions {
-        let CsvOptions { notation, scale, multiline, text_ids, currency, .. } = self.clone();
-        CsvOptions { notation, scale, multiline, text_ids, currency, ..CsvOptions::default() }
+        let CsvOptions { notation, scale, multiline, text_ids, currency, declared_decimals, .. } = self.clone();
+        CsvOptions { notation, scale, multiline, text_ids, currency, declared_decimals, ..CsvOptions::default() }
     }
 
     /// Returns the options for the table of transfers, with `id_from` in a canonical order.

@@ -73,7 +73,9 @@ struct TransferEntry {
 
 /// Reads a TOML file, which may begin with a byte order mark.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
+    let bytes = std::fs::read(path).map_err(|error| Failure::unreadable(path, &error))?;
+    let text = String::from_utf8(bytes)
+        .map_err(|_| invalid(path, "the file has another encoding, such as UTF-16").advise("save it as UTF-8"))?;
     toml::from_str(text.trim_start_matches(BYTE_ORDER_MARK))
         .map_err(|error| invalid(path, error.to_string().replace('\r', "").trim_end()))
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use clap::Args;
+use iso_currency::Currency;
 use jangbu_cluster::connection::GlobalOptions;
 use jangbu_ledger::{AccountId, EVENTS_MAX};
 use jangbu_program::{
@@ -83,6 +84,16 @@ impl FromNamesArgs {
             let path = output::shell_word(self.file.display());
             for Declaration { name, number, .. } in &declarations {
                 output::note(format!("  jangbu ledger from-names {path} --ledger {number} > {name}.toml"));
+            }
+        }
+        for Declaration { name, currency, decimals, .. } in &declarations {
+            if let Some(usual) = Currency::from_code(currency).and_then(Currency::exponent)
+                && u32::from(usual) != *decimals
+            {
+                output::note(format!(
+                    "warning: ledger {name} has {decimals} decimals, but ISO 4217 gives {usual} for {currency}; check \
+                     `decimals` before you apply the declaration"
+                ));
             }
         }
         let texts = declarations.iter().map(|declaration| format!("{REVIEW}\n{}", file::to_toml(declaration)));

@@ -391,16 +391,51 @@ impl Row<'_> {
         let reading = self.table.reading;
         let ledger = self.number(Field::Ledger)?;
         let scale = reading.scale.of(ledger).ok_or_else(|| format!("ledger: `scale` doesn't list ledger {ledger}"))?;
-        self.parsed(field, |text| match (self.table.origin, &reading.currency) {
-            // PostgreSQL writes numbers in one notation, with as many zeros as their type has places.
-            (Origin::Query, _) => {
-                text::decimal(text, scale).map_err(|reason| format!("{reason}; {}", advice_for_amount(text)))
+        self.parsed(field, |text| {
+            self.check_currency_code(ledger)?;
+            if scale == 0 {
+                self.check_minor_units(text, ledger)?;
             }
-            (Origin::File, None) => amount::read(text, reading.notation, scale),
-            (Origin::File, Some(currency)) => {
-                amount::read(&amount::without_currency(text, currency), reading.notation, scale)
+            match (self.table.origin, &reading.currency) {
+                // PostgreSQL writes numbers in one notation, with as many zeros as their type has places.
+                (Origin::Query, _) => {
+                    text::decimal(text, scale).map_err(|reason| format!("{reason}; {}", advice_for_amount(text)))
+                }
+                (Origin::File, None) => amount::read(text, reading.notation, scale),
+                (Origin::File, Some(currency)) => {
+                    amount::read(&amount::without_currency(text, currency), reading.notation, scale)
+                }
             }
         })
+    }
+
+    /// Refuses a `--currency` that has the form of an ISO 4217 code, and isn't the ledger's declared currency.
+    fn check_currency_code(&self, ledger: u32) -> Result<(), String> {
+        let reading = self.table.reading;
+        let (Some(given), Some(declared)) = (&reading.currency, reading.declared_currencies.get(&ledger)) else {
+            return Ok(());
+        };
+        let is_code = given.len() == 3 && given.bytes().all(|byte| byte.is_ascii_uppercase());
+        if is_code && !given.eq_ignore_ascii_case(declared) {
+            return Err(format!("--currency is {given}, but ledger {ledger} is declared in {declared}"));
+        }
+        Ok(())
+    }
+
+    /// Refuses a cell that is to be read as minor units, but is written in the currency of a ledger that is declared
+    /// with decimals. Otherwise, `50.00` and `€50` would be booked as 50 cents.
+    fn check_minor_units(&self, text: &str, ledger: u32) -> Result<(), String> {
+        let reading = self.table.reading;
+        let Some(decimals @ 1..) = reading.declared_decimals.get(&ledger).copied() else { return Ok(()) };
+        let has_currency = reading.currency.as_deref().is_some_and(|currency| text.contains(currency));
+        if !has_currency && !amount::has_decimal_separator(text, reading.notation) {
+            return Ok(());
+        }
+        let advice = match self.table.origin {
+            Origin::File => "specify --in-currency, or write minor units without a decimal separator or currency sign",
+            Origin::Query => "set `in_currency = true` (--in-currency), or select minor units as an integer",
+        };
+        Err(format!("`{text}` is not in minor units, and ledger {ledger} has {decimals} decimals: {advice}"))
     }
 
     /// Returns the row's one amount, and the direction that the amount's sign or column gives it.
