@@ -48,7 +48,10 @@ impl NamesGenerator {
             0 => Action::Pay(vec![self.top_up(ledger, PROMO)]),
             1 => Action::Pay(vec![self.top_up(ledger, WALLET)]),
             2 => Action::Pay(vec![self.order(ledger, revisions[index])]),
-            _ => Action::Hold { items: vec![self.order(ledger, revisions[index])], timeout: 1 },
+            _ => {
+                let item = Item { splits: Vec::new(), ..self.order(ledger, revisions[index]) };
+                Action::Hold { items: vec![item], timeout: 1 }
+            }
         };
         let step = first_attempt(TransactionId { ledger, name: self.steps.len() as Name + 1 }, action);
         self.steps.push(step.clone());
