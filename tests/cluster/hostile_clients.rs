@@ -367,7 +367,7 @@ async fn unary_calls_that_are_left_open_and_idle_streams_are_ended() {
 async fn compressed_messages_and_large_ones_for_health_and_operators_are_refused() {
     let cluster = cluster("", false).await;
     // An unknown field.
-    let padded = framed_bytes(&[0x78, 0].repeat(10_000));
+    let padded = framed_bytes(&[0x78, 0].repeat(33_000));
     for path in ["/grpc.health.v1.Health/Check", "/cluster.v1.Operator/Status"] {
         assert_eq!(code_of(&cluster, call(&cluster, path), padded.clone(), true).await, Code::OutOfRange, "{path}");
     }

@@ -88,7 +88,7 @@ fn pays_exact_amounts_once(shell: &Shell) {
     shell.write(&order("120"));
     shell.shows(USAGE, "transaction pay order --ledger eur --file FILE", "exactly 2 decimals");
     shell.write(&order("1.20"));
-    shell.shows(SUCCESS, "transaction pay order --ledger eur --file FILE", "10.80 EUR");
+    shell.shows(SUCCESS, "transaction pay order --ledger eur --file FILE", "1.20 EUR");
     shell.shows(USAGE, "transaction refund order case-1 --ledger eur --amount 2", "exactly 2 decimals");
     shell.shows(SUCCESS, "transaction refund order case-1 --ledger eur --amount 2.00", "created");
 

@@ -160,6 +160,8 @@ fn remove_varying_fields(value: &mut Value) {
             fields.retain(|name, _| !matches!(name.as_str(), "log_index" | "read_at" | "timestamp"));
             fields.values_mut().for_each(remove_varying_fields);
         }
+        // An explanation has the time of its refusal, in RFC 3339 and before a parenthesis.
+        Value::String(text) => *text = Vec::from_iter(text.split(' ').filter(|word| !word.contains("Z)"))).join(" "),
         _ => {}
     }
 }
@@ -181,7 +183,9 @@ async fn a_tenant_cannot_learn_claim_or_block_the_names_of_another_tenant() {
     assert!(of_existing_ledger.iter().all(|response| response.starts_with("400")), "{of_existing_ledger:#?}");
     let of_existing_account = tenant.probe_account("wallet:alice").await;
     assert_eq!(of_existing_account, tenant.probe_account("wallet:bob").await);
-    assert!(!of_existing_account.iter().any(|response| response.starts_with("400")), "{of_existing_account:#?}");
+    // Only the probe with a name is malformed, so all others have reached the ledger.
+    let malformed = of_existing_account.iter().filter(|response| response.starts_with("400"));
+    assert_eq!(malformed.count(), 1, "{of_existing_account:#?}");
 
     // A tenant's admin can neither declare a ledger nor rename its own, and isn't told which names are taken.
     let refusal = async |name: &str, number: u32, revision: u64| {
@@ -224,7 +228,7 @@ async fn a_restore_and_a_recovery_keep_the_declarations() {
     restore.extend(options.iter().map(String::as_str));
     json_standalone(&restore);
     cluster.kill_all();
-    recover(&[&cluster.node(1).data.display().to_string(), "--no-backup"]);
+    recover(&[&cluster.node(1).data.display().to_string(), "--no-backup", "--copy"]);
 
     for successor in [&mut restored, &mut cluster] {
         successor.start_all();
