@@ -58,6 +58,7 @@ use jangbu_raft_store::{
 use tokio::time::{Instant, timeout_at};
 
 pub use self::selection::Refused;
+pub(crate) use self::steps::has_stored_result;
 use self::{
     authors::{AuthorLimits, Standing},
     selection::{Disk, Event, Room, UsedIds},

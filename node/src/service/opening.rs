@@ -15,9 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_ledger::{
-    Account, AccountId, CreateAccountStatus, Step, StepGroup, StepKey, StepRecord, StepResult, StepStatus,
-};
+use jangbu_ledger::{Account, AccountId, CreateAccountStatus, Step, StepGroup, StepKey, StepResult, StepStatus};
 use jangbu_proto::{
     batch::{EVENTS_MAX, EventResult, Operation, Packed, Replies, RepliesBuilder},
     names::NamedAccount,
@@ -28,6 +26,7 @@ use jangbu_proto::{
 use super::{CallContext, Created, CreatedSteps, EventStatus, LedgerService};
 use crate::{
     error::{CallError, Reason},
+    group::quotas,
     limits::admission::{QUERY_ITEMS, ReadCost, ReadSource},
     outcome_labels::WriteOutcome,
 };
@@ -246,17 +245,8 @@ impl LedgerService {
 
     /// Returns whether the ledger would answer a group or a lone step with a stored result. Blocks on the disk.
     async fn has_stored_result(&self, call: &CallContext, group: StepGroup<'_>) -> Result<bool, CallError> {
-        let mut keys: Vec<StepKey> = group.members().iter().map(Step::key).collect();
-        keys.push(group.key());
         let cost = ReadCost { items_count: QUERY_ITEMS, source: ReadSource::Disk };
-        let records = self.admission.run_query(call, cost, self.state.step_records(keys)).await?;
-
-        let is_booked = records.iter().any(|record| matches!(record, Some(StepRecord::Booked(_))));
-        let is_refused = match records.last() {
-            Some(Some(StepRecord::Refused(refusal))) => u32::from(group.attempt()) <= refusal.attempt,
-            _ => false,
-        };
-        Ok(is_booked || is_refused)
+        self.admission.run_query(call, cost, quotas::has_stored_result(&self.state, group)).await
     }
 }
 

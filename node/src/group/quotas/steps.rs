@@ -55,7 +55,8 @@ pub(super) async fn select(state: &StateReader, steps: &[Step], mut room: Room) 
 
         let effect = match group.members() {
             [step] => effect_of(state, step).await?,
-            _ => effect_of_group(state, group).await?,
+            _ if has_stored_result(state, group).await? => Effect::None,
+            _ => Effect::New,
         };
         let attempt = (group.key(), group.attempt());
         if effect == Effect::None || admitted.contains(&attempt) {
@@ -117,17 +118,18 @@ fn take_room(room: &mut Room, step: &Step, effect: Effect) -> Result<(), Limit> 
     }
 }
 
-/// Looks up the keys of a group's members, and its own key. Blocks on the disk.
-async fn effect_of_group(state: &StateReader, group: StepGroup<'_>) -> Result<Effect, StoreError> {
-    let member_keys: Vec<StepKey> = group.members().iter().map(Step::key).collect();
-    let member_records = state.step_records(member_keys).await?;
-    if member_records.iter().any(|record| matches!(record, Some(StepRecord::Booked(_)))) {
-        return Ok(Effect::None);
-    }
-    match state.step_records(vec![group.key()]).await?.remove(0) {
-        Some(StepRecord::Refused(refusal)) if u32::from(group.attempt()) <= refusal.attempt => Ok(Effect::None),
-        _ => Ok(Effect::New),
-    }
+/// Returns whether the ledger would answer a group or a lone step with a stored result. Blocks on the disk.
+pub(crate) async fn has_stored_result(state: &StateReader, group: StepGroup<'_>) -> Result<bool, StoreError> {
+    let mut keys: Vec<StepKey> = group.members().iter().map(Step::key).collect();
+    keys.push(group.key());
+    let records = state.step_records(keys).await?;
+
+    let is_booked = records.iter().any(|record| matches!(record, Some(StepRecord::Booked(_))));
+    let is_refused = match records.last() {
+        Some(Some(StepRecord::Refused(refusal))) => u32::from(group.attempt()) <= refusal.attempt,
+        _ => false,
+    };
+    Ok(is_booked || is_refused)
 }
 
 /// Looks a lone step's key up, and for a capture or a void also the transaction's other keys. Blocks on the disk.
