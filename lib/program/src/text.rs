@@ -41,9 +41,17 @@ pub fn decimal(text: &str, scale: u32) -> Result<i128, String> {
 
 /// Formats a value as [`decimal`] parses it: -1250 at scale 2 is `-12.50`.
 pub fn decimal_text(value: i128, scale: u32) -> String {
-    let digits = format!("{:0>width$}", value.unsigned_abs(), width = scale as usize + 1);
+    with_decimal_point(&value.to_string(), scale)
+}
+
+/// Works like [`decimal_text`], but takes the integer as text, so that it can have more than 128 bits.
+pub fn with_decimal_point(integer: &str, scale: u32) -> String {
+    let (sign, digits) = match integer.strip_prefix('-') {
+        Some(digits) => ("-", digits),
+        None => ("", integer),
+    };
+    let digits = format!("{digits:0>width$}", width = scale as usize + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale as usize);
-    let sign = if value < 0 { "-" } else { "" };
     if scale == 0 { format!("{sign}{whole}") } else { format!("{sign}{whole}.{fraction}") }
 }
 

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt::Display};
 
 use jangbu_client::{Client, ClientError};
 use jangbu_ledger::{Account, AccountId, Transfer};
-use jangbu_program::{charts, output};
+use jangbu_program::{charts, output, text};
 use jangbu_proto::{
     chart::Charts,
     json::{AccountView, TransferView},
@@ -104,12 +104,8 @@ impl Notation {
     pub fn amount(&self, ledger: u32, minor_units: impl Display) -> String {
         let minor_units = minor_units.to_string();
         let Some(declaration) = self.charts.get(ledger) else { return minor_units };
-        let decimals = declaration.decimals as usize;
-        let (sign, digits) = minor_units.split_at(usize::from(minor_units.starts_with('-')));
-        let digits = format!("{digits:0>width$}", width = decimals + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - decimals);
-        let point = if decimals == 0 { "" } else { "." };
-        format!("{sign}{whole}{point}{fraction} {}", declaration.currency)
+        let amount = text::with_decimal_point(&minor_units, declaration.decimals);
+        format!("{amount} {}", declaration.currency)
     }
 }
 
