@@ -102,7 +102,8 @@ type Config struct {
 }
 
 // ConfigFromEnv reads the settings from JANGBU_HTTP_ENDPOINTS (comma-separated), JANGBU_CA, JANGBU_CERT, JANGBU_KEY,
-// JANGBU_TOKEN and JANGBU_TOKEN_FILE. "jangbu dev env" prints them for a development cluster.
+// JANGBU_TOKEN, JANGBU_TOKEN_FILE and JANGBU_CLUSTER_ID. "jangbu dev env" prints the variables for a development
+// cluster.
 func ConfigFromEnv() Config {
 	var nodes []string
 	for _, node := range strings.Split(os.Getenv("JANGBU_HTTP_ENDPOINTS"), ",") {
@@ -112,6 +113,7 @@ func ConfigFromEnv() Config {
 	}
 	return Config{
 		Nodes:     nodes,
+		ClusterID: os.Getenv("JANGBU_CLUSTER_ID"),
 		CAFile:    os.Getenv("JANGBU_CA"),
 		CertFile:  os.Getenv("JANGBU_CERT"),
 		KeyFile:   os.Getenv("JANGBU_KEY"),

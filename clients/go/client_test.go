@@ -126,6 +126,15 @@ func (f *fixture) expectError(err error, targets ...error) {
 	}
 }
 
+func TestConfigFromEnvReadsTheClusterID(t *testing.T) {
+	for _, id := range []string{strings.Repeat("a1", 16), ""} {
+		t.Setenv("JANGBU_CLUSTER_ID", id)
+		if got := ConfigFromEnv().ClusterID; got != id {
+			t.Fatalf("the cluster id is %q, want %q", got, id)
+		}
+	}
+}
+
 func TestCancellingAfterSendingIsAnUnknownOutcome(t *testing.T) {
 	f := newFixture(t)
 	sent := f.pay(1)

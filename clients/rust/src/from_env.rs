@@ -2,7 +2,7 @@
 
 use std::{env, fmt::Display, sync::Arc};
 
-use jangbu_proto::Malformed;
+use jangbu_proto::{Malformed, cluster_id::ClusterId};
 
 use crate::{
     CertificateFiles, Client, ClientAuth, ClientConfig, ClientError, TcpTransport, TlsCredentials, TlsFiles,
@@ -25,12 +25,17 @@ impl Client {
         let Some(endpoints) = variable("JANGBU_GRPC_ENDPOINTS") else {
             return Err(invalid("JANGBU_GRPC_ENDPOINTS", "is not set"));
         };
-        let mut config = ClientConfig { transport: transport()?, ..ClientConfig::default() };
-        if let Some(cluster_id) = variable("JANGBU_CLUSTER_ID") {
-            config.cluster_id = Some(cluster_id.parse().map_err(|error| invalid("JANGBU_CLUSTER_ID", error))?);
-        }
+        let transport = transport()?;
+        let cluster_id = cluster_id(variable)?;
+        let config = ClientConfig { transport, cluster_id, ..ClientConfig::default() };
         Client::connect(endpoints.split(',').map(str::trim), config)
     }
+}
+
+/// Reads the cluster's id through `variable`, because a test can't safely change the environment of its own process.
+fn cluster_id(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClusterId>, ClientError> {
+    let Some(text) = variable("JANGBU_CLUSTER_ID") else { return Ok(None) };
+    text.parse::<ClusterId>().map(Some).map_err(|error| invalid("JANGBU_CLUSTER_ID", error))
 }
 
 fn transport() -> Result<Arc<dyn Transport>, ClientError> {
@@ -62,4 +67,19 @@ fn variable(name: &str) -> Option<String> {
 
 fn invalid(name: &str, reason: impl Display) -> ClientError {
     ClientError::InvalidRequest(Malformed::new(name, reason.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_id_is_optional_but_must_be_valid() {
+        let read = |value: &str| cluster_id(|name| (name == "JANGBU_CLUSTER_ID").then(|| value.to_owned()));
+        assert_eq!(read(&"a1".repeat(16)), Ok(Some(ClusterId([0xa1; 16]))));
+        assert_eq!(cluster_id(|_| None), Ok(None));
+
+        let error = read("invalid").unwrap_err();
+        assert!(matches!(error, ClientError::InvalidRequest(malformed) if malformed.field == "JANGBU_CLUSTER_ID"));
+    }
 }

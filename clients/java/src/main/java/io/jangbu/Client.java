@@ -52,11 +52,16 @@ public final class Client implements AutoCloseable {
 
     /**
      * Returns a builder with the settings in {@code JANGBU_HTTP_ENDPOINTS} (comma-separated), {@code JANGBU_CA},
-     * {@code JANGBU_CERT}, {@code JANGBU_KEY}, {@code JANGBU_TOKEN} and {@code JANGBU_TOKEN_FILE}. An empty variable
-     * counts as unset. {@code jangbu dev env} prints the variables for a development cluster.
+     * {@code JANGBU_CERT}, {@code JANGBU_KEY}, {@code JANGBU_TOKEN}, {@code JANGBU_TOKEN_FILE} and
+     * {@code JANGBU_CLUSTER_ID}. An empty variable counts as unset. {@code jangbu dev env} prints the variables for a
+     * development cluster.
      */
     public static Builder builderFromEnv() {
-        Map<String, String> environment = System.getenv();
+        return builderFrom(System.getenv());
+    }
+
+    /** Takes the environment as an argument, because a test can't change the variables of its own process. */
+    static Builder builderFrom(Map<String, String> environment) {
         List<String> nodes = Stream.of(environment.getOrDefault("JANGBU_HTTP_ENDPOINTS", "").split(","))
                 .map(String::strip)
                 .filter(node -> !node.isEmpty())
@@ -68,6 +73,7 @@ public final class Client implements AutoCloseable {
                 name -> Optional.ofNullable(environment.get(name)).filter(value -> !value.isEmpty());
         Function<String, Path> file = name -> text.apply(name).map(Path::of).orElse(null);
         return new Builder(nodes)
+                .clusterId(text.apply("JANGBU_CLUSTER_ID").orElse(null))
                 .ca(file.apply("JANGBU_CA"))
                 .certificate(file.apply("JANGBU_CERT"), file.apply("JANGBU_KEY"))
                 .token(text.apply("JANGBU_TOKEN").orElse(null))

@@ -320,6 +320,17 @@ final class ClientTest {
         }
     }
 
+    public void theEnvironmentSetsTheClusterId() throws Exception {
+        String id = "a1".repeat(16);
+        String address = "http://127.0.0.1:" + node.getAddress().getPort();
+        Map<String, String> environment = Map.of("JANGBU_HTTP_ENDPOINTS", address, "JANGBU_CLUSTER_ID", id);
+        try (Client pinned = Client.builderFrom(environment).build()) {
+            pinned.async().createTransfer(payment(1).build());
+            String sent = expect(1).getRequestHeaders().getFirst("jangbu-cluster-id");
+            assert id.equals(sent) : sent;
+        }
+    }
+
     public void aWriteCancelledDuringItsHandshakeHasDoneNothing() throws Exception {
         try (ServerSocket silent = new ServerSocket(0, 1, node.getAddress().getAddress());
                 Client other = Client.builder("https://127.0.0.1:" + silent.getLocalPort()).build()) {
