@@ -13,7 +13,7 @@ use jangbu_node::Environment;
 use jangbu_proto::{
     cluster::v1::{DeclareLedger, DeclareLedgerRequest, Resource, TakeSnapshotRequest},
     jangbu::v1::{self, AccountKind, AccountType, Declaration, TransferKind, submit_reply::Outcome},
-    reason::{MALFORMED, WRONG_VERSION},
+    reason::{MALFORMED, QUOTA_EXCEEDED, WRONG_VERSION},
 };
 use jangbu_raft_store::{blocking::Work, control::VERSION_WITH_NAMES};
 use serde_json::{Value, json};
@@ -256,6 +256,28 @@ async fn a_quota_of_accounts_refuses_only_the_steps_that_need_a_new_account() {
 
     cluster.set_quota(Resource::Accounts, Some(EUR), 4).await;
     assert_eq!(statuses().await, ["exists", "created", "created", "created", "created", "exists"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exhausted_quota_does_not_reveal_whether_another_ledger_has_a_named_account() {
+    let cluster = Cluster::with_eur(1).await;
+    cluster.open_accounts().await;
+    cluster.set_quota(Resource::Accounts, Some(1), 2).await;
+    let in_ledger_1 = (AccountId::named(EUR, "wallet:alice").0, 1);
+    let existing = (1, 1);
+
+    for is_open in [false, true] {
+        if is_open {
+            assert_eq!(cluster.in_eur("PUT", "accounts/wallet:alice", None).await.status, 201);
+        }
+        assert_eq!(cluster.is_open("wallet:alice").await, is_open);
+        assert_eq!(cluster.accounts(1, &[in_ledger_1]).await.unwrap_err(), QUOTA_EXCEEDED);
+        assert_eq!(cluster.accounts(1, &[in_ledger_1, existing]).await.unwrap(), ["quota_exceeded", "exists"]);
+    }
+
+    // A retry in the account's own ledger still passes an exhausted quota.
+    cluster.set_quota(Resource::Accounts, Some(EUR), 1).await;
+    assert_eq!(cluster.in_eur("PUT", "accounts/wallet:alice", None).await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

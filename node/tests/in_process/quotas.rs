@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// Creates accounts, given by id and ledger.
-    async fn accounts(&self, id: u64, accounts: &[(u128, u32)]) -> Outcome {
+    pub async fn accounts(&self, id: u64, accounts: &[(u128, u32)]) -> Outcome {
         let account = |&(id, ledger): &(u128, u32)| Account { id: uint(id), ledger, code: 1, ..Account::default() };
         let request = CreateAccountsRequest { accounts: accounts.iter().map(account).collect() };
         let reply = self.ledger(id).await.create_accounts(request).await.map_err(|status| reason(&status))?;
