@@ -1,6 +1,6 @@
 //! Adds the names of declared ledgers to change events, as the HTTP API does.
 //!
-//! A declared name never changes. So the publisher reads the declarations again only if an event lacks a name.
+//! A declared name never changes. So the publisher reads the declarations again only if a name is missing.
 
 use jangbu_client::{Account, ChangeEvent};
 use jangbu_program::charts::name_of;
