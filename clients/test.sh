@@ -332,7 +332,8 @@ example_curl() {
 
 example_command_line() {
     jangbu transaction pay top-up-1 --ledger eur --from bank --to wallet:alice --amount 50.00 -o json | print_status
-    jangbu transaction pay order:17 --ledger eur --file - -o json <<<"$ORDER" | print_status
+    # With a named ledger, the command line takes decimals where the API takes minor units.
+    jangbu transaction pay order:17 --ledger eur --file - -o json <<<"${ORDER/1200/12.00}" | print_status
 }
 
 print_status() {
