@@ -23,6 +23,7 @@ RIDER, DRIVER = 2**128 - 2, 2**128 - 3
 FEES = 3
 #: This amount fits a Parquet decimal, but neither 64 bits nor a floating-point number.
 LARGE = 10**37 + 1
+NAMES = ["ledger_name", "kind", "account_name", "counter_account_name"]
 TIMES = ["booked_at", "effective_at"]
 
 
@@ -103,5 +104,8 @@ class Export(unittest.TestCase):
             row["amount"] = int(row["amount"])
             for name in TIMES:
                 row[name] = datetime.fromisoformat(row[name])
-        self.assertEqual(list(types), list(copied[0]))
+        # The copy has the names only in its views.
+        self.assertEqual(list(types), [*copied[0], *NAMES])
+        for row in exported:
+            self.assertFalse(any([row.pop(name) for name in NAMES]), "the ledger isn't declared")
         self.assertEqual(exported, copied)
