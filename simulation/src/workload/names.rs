@@ -16,6 +16,9 @@ use crate::{
 /// One more key comes into use after this many new transactions.
 const TRANSACTIONS_PER_KEY: u64 = 8;
 
+/// Shops come into use more slowly, because an order is refused until its shop has been opened.
+const TRANSACTIONS_PER_SHOP: u64 = 64;
+
 /// A repeated step is one of this many newest steps.
 const RECENT_STEPS_COUNT: usize = 6;
 
@@ -82,7 +85,8 @@ impl NamesGenerator {
 
     /// Returns one of the newest accounts of a kind, or now and then any of its accounts that are in use.
     pub(crate) fn account(&mut self, ledger: u32, kind: Kind) -> NamedAccount {
-        let newest_key = self.steps.len() as u64 / TRANSACTIONS_PER_KEY;
+        let transactions_per_key = if kind.must_exist { TRANSACTIONS_PER_SHOP } else { TRANSACTIONS_PER_KEY };
+        let newest_key = self.steps.len() as u64 / transactions_per_key;
         let oldest_key = if self.rng.percent(80) { newest_key.saturating_sub(2) } else { 0 };
         NamedAccount::new(ledger, kind, self.rng.range(oldest_key, newest_key) % KEYS_COUNT)
     }
