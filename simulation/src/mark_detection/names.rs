@@ -33,7 +33,7 @@ pub fn in_history(history: &[Call], books: &Books) -> Vec<&'static Mark> {
             reached.push(&marks::UNOPENED_REFUSED);
         } else if result.status == CREATED {
             booked_with_names.insert(step.key());
-            if let Action::Pay(items) = &step.body.action
+            if let Action::Pay(items) | Action::Hold { items, .. } = &step.body.action
                 && is_optional_source(&items[0], 0)
                 && !exists_at(items[0].sources[0].account_id, *timestamp)
             {

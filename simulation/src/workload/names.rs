@@ -104,7 +104,11 @@ impl NamesGenerator {
 
     /// Returns an order at a shop, with an optional source, and a fee of the newest kind that `revision` declares.
     fn order(&mut self, ledger: u32, revision: u16) -> Item {
-        let promo = Source { up_to_balance: true, ..Source::new(self.account(ledger, PROMO).id()) };
+        // The last key comes into use last, so its account usually doesn't exist.
+        let is_unused = self.rng.percent(50);
+        let promo =
+            if is_unused { NamedAccount::new(ledger, PROMO, KEYS_COUNT - 1) } else { self.account(ledger, PROMO) };
+        let promo = Source { up_to_balance: true, ..Source::new(promo.id()) };
         let wallet = Source { up_to_balance: self.rng.percent(50), ..Source::new(self.account(ledger, WALLET).id()) };
         let fee = Split {
             account_id: self.account(ledger, BANK).id(),
