@@ -28,6 +28,7 @@ CHOICES = {
     "Leg.role": ("LegRole", "Leg"),
     "StepResult.step": ("Step", "Step"),
     "StepResult.state": ("TransactionState", "Transaction"),
+    "Line.step": ("Step", "Step"),
     "BookedStep.step": ("Step", "Step"),
     "Transaction.state": ("TransactionState", "Transaction"),
     "ChangeEvent.type": ("EventType", "Event"),

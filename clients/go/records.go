@@ -293,6 +293,20 @@ type StepRefusal struct {
 	AccountName string `json:"account_name,omitzero"`
 }
 
+// BalanceAfter is an account's balances immediately after a step.
+type BalanceAfter struct {
+	// The id of the account.
+	AccountID ID `json:"account_id,omitzero"`
+	// The name of the account, if it has one.
+	AccountName string `json:"account_name,omitzero"`
+	// Posted credits minus posted debits.
+	Balance Balance `json:"balance,omitzero"`
+	// The total debits reserved by holds.
+	DebitsPending Amount `json:"debits_pending,omitzero"`
+	// The total credits reserved by holds.
+	CreditsPending Amount `json:"credits_pending,omitzero"`
+}
+
 // StepResult is the result of one transaction step.
 type StepResult struct {
 	// The ledger of the transaction and of all its accounts.
@@ -317,6 +331,9 @@ type StepResult struct {
 	Legs []Transfer `json:"legs,omitzero"`
 	// The stored refusal. With `attempt_already_refused`, this is the earlier refusal.
 	Refusal *StepRefusal `json:"refusal,omitzero"`
+	// The balances of the legs' accounts immediately after the step was booked. They are present only if `include_legs`
+	// was set.
+	Balances []BalanceAfter `json:"balances,omitzero"`
 }
 
 // ItemTotal is an item's amount and the total refunded.
@@ -351,6 +368,55 @@ type Transaction struct {
 	Items []ItemTotal `json:"items,omitzero"`
 	// The steps, in booking order.
 	Steps []BookedStep `json:"steps,omitzero"`
+}
+
+// KindAmount is the part of a statement line that has one kind of transfer.
+type KindAmount struct {
+	// The code of the transfers.
+	Code uint16 `json:"code,omitzero"`
+	// The kind of transfer that the ledger declares for `code`, if any.
+	Kind string `json:"kind,omitzero"`
+	// Credits minus debits.
+	Amount Balance `json:"amount,omitzero"`
+}
+
+// Line is the effect of one step, or of one single transfer, on the posted balance of an account.
+type Line struct {
+	// When the step or transfer was booked, in nanoseconds since 1970.
+	Timestamp Timestamp `json:"timestamp,omitzero"`
+	// The effective time for reporting, in nanoseconds since 1970.
+	EffectiveAt Timestamp `json:"effective_at,omitzero"`
+	// The id of the step's transaction. It is absent for a single transfer.
+	TransactionID string `json:"transaction_id,omitzero"`
+	// The kind of step: `pay`, `capture` or `refund`. It is absent for a single transfer.
+	Step Step `json:"step,omitzero"`
+	// The id of the refund, if the step is a refund.
+	RefundID string `json:"refund_id,omitzero"`
+	// The id of a single transfer. It is absent for a step.
+	TransferID ID `json:"transfer_id,omitzero"`
+	// The reference of the step or transfer.
+	Reference string `json:"reference,omitzero"`
+	// The memo of the step or transfer.
+	Memo string `json:"memo,omitzero"`
+	// The other account of the line's largest transfer.
+	CounterpartyID ID `json:"counterparty_id,omitzero"`
+	// The name of the account `counterparty_id`, if it has one.
+	CounterpartyName string `json:"counterparty_name,omitzero"`
+	// Credits minus debits.
+	Amount Balance `json:"amount,omitzero"`
+	// The amount for each kind of transfer, in the order of booking. Kinds that net to zero are omitted.
+	ByKind []KindAmount `json:"by_kind,omitzero"`
+	// The account's balance immediately after the step or transfer.
+	BalanceAfter Balance `json:"balance_after,omitzero"`
+}
+
+// Statement is a page of an account's statement.
+type Statement struct {
+	// The lines, newest first. A step is never split between pages.
+	Lines []Line `json:"lines,omitzero"`
+	// The value of `until` for the next page. It is absent on the last page. A page may be short or empty even if more
+	// pages follow.
+	NextUntil Timestamp `json:"next_until,omitzero"`
 }
 
 // ChangeEvent is a balance change, with the state of both accounts after the change.

@@ -79,6 +79,7 @@ export const BIGINT_FIELDS = [
   "before",
   "by",
   "closed_until",
+  "counterparty_id",
   "credit_account_id",
   "credits_pending",
   "credits_posted",
@@ -89,11 +90,13 @@ export const BIGINT_FIELDS = [
   "expires_at",
   "id",
   "limit",
+  "next_until",
   "original_id",
   "pending_id",
   "refunded",
   "revision",
   "timestamp",
+  "transfer_id",
   "user_data_128",
   "user_data_64",
 ];
@@ -104,6 +107,7 @@ export const TIMESTAMP_FIELDS = [
   "closed_until",
   "effective_at",
   "expires_at",
+  "next_until",
   "timestamp",
 ];
 

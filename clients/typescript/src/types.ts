@@ -372,6 +372,20 @@ export interface StepRefusal {
   accountName?: string;
 }
 
+/** An account's balances immediately after a step. */
+export interface BalanceAfter {
+  /** The id of the account. */
+  accountId: bigint;
+  /** The name of the account, if it has one. */
+  accountName?: string;
+  /** Posted credits minus posted debits. */
+  balance: bigint;
+  /** The total debits reserved by holds. */
+  debitsPending: bigint;
+  /** The total credits reserved by holds. */
+  creditsPending: bigint;
+}
+
 /** The result of one transaction step. */
 export interface StepResult {
   /** The ledger of the transaction and of all its accounts. */
@@ -400,6 +414,11 @@ export interface StepResult {
   legs?: Transfer[];
   /** The stored refusal. With `attempt_already_refused`, this is the earlier refusal. */
   refusal?: StepRefusal;
+  /**
+   * The balances of the legs' accounts immediately after the step was booked. They are present only if `include_legs`
+   * was set.
+   */
+  balances?: BalanceAfter[];
 }
 
 /** An item's amount and the total refunded. */
@@ -434,6 +453,57 @@ export interface Transaction {
   items: ItemTotal[];
   /** The steps, in booking order. */
   steps: BookedStep[];
+}
+
+/** The part of a statement line that has one kind of transfer. */
+export interface KindAmount {
+  /** The code of the transfers. */
+  code: number;
+  /** The kind of transfer that the ledger declares for `code`, if any. */
+  kind?: string;
+  /** Credits minus debits. */
+  amount: bigint;
+}
+
+/** The effect of one step, or of one single transfer, on the posted balance of an account. */
+export interface Line {
+  /** When the step or transfer was booked, in nanoseconds since 1970. */
+  timestamp: bigint;
+  /** The effective time for reporting, in nanoseconds since 1970. */
+  effectiveAt: bigint;
+  /** The id of the step's transaction. It is absent for a single transfer. */
+  transactionId?: string;
+  /** The kind of step: `pay`, `capture` or `refund`. It is absent for a single transfer. */
+  step?: "pay" | "hold" | "capture" | "void" | "refund";
+  /** The id of the refund, if the step is a refund. */
+  refundId?: string;
+  /** The id of a single transfer. It is absent for a step. */
+  transferId?: bigint;
+  /** The reference of the step or transfer. */
+  reference: string;
+  /** The memo of the step or transfer. */
+  memo: string;
+  /** The other account of the line's largest transfer. */
+  counterpartyId: bigint;
+  /** The name of the account `counterparty_id`, if it has one. */
+  counterpartyName?: string;
+  /** Credits minus debits. */
+  amount: bigint;
+  /** The amount for each kind of transfer, in the order of booking. Kinds that net to zero are omitted. */
+  byKind: KindAmount[];
+  /** The account's balance immediately after the step or transfer. */
+  balanceAfter: bigint;
+}
+
+/** A page of an account's statement. */
+export interface Statement {
+  /** The lines, newest first. A step is never split between pages. */
+  lines: Line[];
+  /**
+   * The value of `until` for the next page. It is absent on the last page. A page may be short or empty even if more
+   * pages follow.
+   */
+  nextUntil?: bigint;
 }
 
 /** A balance change, with the state of both accounts after the change. */

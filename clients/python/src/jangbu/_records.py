@@ -398,6 +398,30 @@ class StepRefusal(_codec.Record):
 
 
 @dataclass(frozen=True)
+class BalanceAfter(_codec.Record):
+    """An account's balances immediately after a step."""
+
+    #: The id of the account.
+    account_id: int
+    #: Posted credits minus posted debits.
+    balance: int
+    #: The total debits reserved by holds.
+    debits_pending: int
+    #: The total credits reserved by holds.
+    credits_pending: int
+    #: The name of the account, if it has one.
+    account_name: str | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "account_id": int,
+        "account_name": str,
+        "balance": int,
+        "debits_pending": int,
+        "credits_pending": int,
+    }
+
+
+@dataclass(frozen=True)
 class StepResult(_codec.StepResultBase):
     """The result of one transaction step."""
 
@@ -423,6 +447,9 @@ class StepResult(_codec.StepResultBase):
     legs: Sequence[Transfer] = ()
     #: The stored refusal. With `attempt_already_refused`, this is the earlier refusal.
     refusal: StepRefusal | None = None
+    #: The balances of the legs' accounts immediately after the step was booked. They are present only if `include_legs`
+    #: was set.
+    balances: Sequence[BalanceAfter] = ()
 
     _DECODERS: ClassVar[_codec.Decoders] = {
         "ledger": int,
@@ -435,6 +462,7 @@ class StepResult(_codec.StepResultBase):
         "items": lambda values: tuple(map(ItemAmount.from_json, values)),
         "legs": lambda values: tuple(map(Transfer.from_json, values)),
         "refusal": StepRefusal.from_json,
+        "balances": lambda values: tuple(map(BalanceAfter.from_json, values)),
     }
 
 
@@ -495,6 +523,88 @@ class Transaction(_codec.Record):
         "state": str,
         "items": lambda values: tuple(map(ItemTotal.from_json, values)),
         "steps": lambda values: tuple(map(BookedStep.from_json, values)),
+    }
+
+
+@dataclass(frozen=True)
+class KindAmount(_codec.Record):
+    """The part of a statement line that has one kind of transfer."""
+
+    #: The code of the transfers.
+    code: int
+    #: Credits minus debits.
+    amount: int
+    #: The kind of transfer that the ledger declares for `code`, if any.
+    kind: str | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "code": int,
+        "kind": str,
+        "amount": int,
+    }
+
+
+@dataclass(frozen=True)
+class Line(_codec.Record):
+    """The effect of one step, or of one single transfer, on the posted balance of an account."""
+
+    #: When the step or transfer was booked, in nanoseconds since 1970.
+    timestamp: int
+    #: The effective time for reporting, in nanoseconds since 1970.
+    effective_at: int
+    #: The reference of the step or transfer.
+    reference: str
+    #: The memo of the step or transfer.
+    memo: str
+    #: The other account of the line's largest transfer.
+    counterparty_id: int
+    #: Credits minus debits.
+    amount: int
+    #: The amount for each kind of transfer, in the order of booking. Kinds that net to zero are omitted.
+    by_kind: Sequence[KindAmount]
+    #: The account's balance immediately after the step or transfer.
+    balance_after: int
+    #: The id of the step's transaction. It is absent for a single transfer.
+    transaction_id: str | None = None
+    #: The kind of step: `pay`, `capture` or `refund`. It is absent for a single transfer.
+    step: str | None = None
+    #: The id of the refund, if the step is a refund.
+    refund_id: str | None = None
+    #: The id of a single transfer. It is absent for a step.
+    transfer_id: int | None = None
+    #: The name of the account `counterparty_id`, if it has one.
+    counterparty_name: str | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "timestamp": int,
+        "effective_at": int,
+        "transaction_id": str,
+        "step": str,
+        "refund_id": str,
+        "transfer_id": int,
+        "reference": str,
+        "memo": str,
+        "counterparty_id": int,
+        "counterparty_name": str,
+        "amount": int,
+        "by_kind": lambda values: tuple(map(KindAmount.from_json, values)),
+        "balance_after": int,
+    }
+
+
+@dataclass(frozen=True)
+class Statement(_codec.Record):
+    """A page of an account's statement."""
+
+    #: The lines, newest first. A step is never split between pages.
+    lines: Sequence[Line]
+    #: The value of `until` for the next page. It is absent on the last page. A page may be short or empty even if more
+    #: pages follow.
+    next_until: int | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "lines": lambda values: tuple(map(Line.from_json, values)),
+        "next_until": int,
     }
 
 

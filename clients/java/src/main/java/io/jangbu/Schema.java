@@ -87,6 +87,7 @@ final class Schema {
             "closed_until",
             "effective_at",
             "expires_at",
+            "next_until",
             "timestamp");
 
     /**

@@ -23,6 +23,8 @@ import java.util.Map;
  * @param legs The transfers booked under the step's key, by this request or an earlier one. They are present only
  *     if {@code include_legs} was set.
  * @param refusal The stored refusal. With {@code attempt_already_refused}, this is the earlier refusal.
+ * @param balances The balances of the legs' accounts immediately after the step was booked. They are present only
+ *     if {@code include_legs} was set.
  */
 public record StepResult(
         long ledger,
@@ -34,7 +36,23 @@ public record StepResult(
         String state,
         List<ItemAmount> items,
         List<Transfer> legs,
-        StepRefusal refusal) {
+        StepRefusal refusal,
+        List<BalanceAfter> balances) {
+
+    /** Leaves out {@code balances}. */
+    public StepResult(
+            long ledger,
+            String transactionId,
+            String step,
+            String refundId,
+            String status,
+            boolean booked,
+            String state,
+            List<ItemAmount> items,
+            List<Transfer> legs,
+            StepRefusal refusal) {
+        this(ledger, transactionId, step, refundId, status, booked, state, items, legs, refusal, null);
+    }
 
     /**
      * Returns this record in the HTTP API's format, for use with a JSON library. Ids, amounts and times are decimal
