@@ -64,7 +64,7 @@ SOURCES = [
     Source("StepResult", ("StepResult",), added=("balances",)),
     Source("ItemTotal", ("ItemTotal",)),
     Source("BookedStep", ("BookedStep",)),
-    Source("Transaction", ("Transaction",), omitted=("next", "read_at")),
+    Source("Transaction", ("Transaction",), omitted=("next", "read_at"), added=("refusal",)),
     Source("KindAmount", ("KindAmount",)),
     Source("Line", ("Line",)),
     Source("Statement", ("Statement",), omitted=("next", "read_at")),

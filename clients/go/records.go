@@ -368,6 +368,8 @@ type Transaction struct {
 	Items []ItemTotal `json:"items,omitzero"`
 	// The steps, in booking order.
 	Steps []BookedStep `json:"steps,omitzero"`
+	// If the transaction was voided after its payment or hold had been refused, the last such refusal.
+	Refusal *StepRefusal `json:"refusal,omitzero"`
 }
 
 // KindAmount is the part of a statement line that has one kind of transfer.

@@ -453,6 +453,8 @@ export interface Transaction {
   items: ItemTotal[];
   /** The steps, in booking order. */
   steps: BookedStep[];
+  /** If the transaction was voided after its payment or hold had been refused, the last such refusal. */
+  refusal?: StepRefusal;
 }
 
 /** The part of a statement line that has one kind of transfer. */

@@ -516,6 +516,8 @@ class Transaction(_codec.Record):
     items: Sequence[ItemTotal]
     #: The steps, in booking order.
     steps: Sequence[BookedStep]
+    #: If the transaction was voided after its payment or hold had been refused, the last such refusal.
+    refusal: StepRefusal | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
         "ledger": int,
@@ -523,6 +525,7 @@ class Transaction(_codec.Record):
         "state": str,
         "items": lambda values: tuple(map(ItemTotal.from_json, values)),
         "steps": lambda values: tuple(map(BookedStep.from_json, values)),
+        "refusal": StepRefusal.from_json,
     }
 
 
