@@ -19,8 +19,9 @@ def declare_ledger():
 
 
 NODES = [node["api"] for node in dev("start")["nodes"]]
+CLUSTER_ID = dev("env")["JANGBU_CLUSTER_ID"]
 #: Of a writer of ledger 700; for contract.py, of all ledgers.
-SETTINGS = {"nodes": NODES, "ca": os.environ["JANGBU_CA"], "token": os.environ["JANGBU_TOKEN"]}
+SETTINGS = {"nodes": NODES, "cluster_id": CLUSTER_ID, "ca": os.environ["JANGBU_CA"], "token": os.environ["JANGBU_TOKEN"]}
 
 if __name__ == "__main__":
     print(*NODES)

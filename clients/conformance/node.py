@@ -31,6 +31,8 @@ DIRECTORY = Path(__file__).parent
 STRETCH = 3
 #: The minimum and maximum duration of a script that doesn't specify `seconds`.
 DEFAULT_SECONDS = [0, 20]
+#: The `cluster_id` of a client whose script doesn't specify one.
+CLUSTER_ID = "a1" * 16
 #: The client's settings that name a file.
 FILE_SETTINGS = ("ca", "certificate", "key", "token_file", "read_token_file")
 #: The first bytes of a gRPC server: an empty SETTINGS frame, and a GOAWAY frame with PROTOCOL_ERROR.
@@ -396,7 +398,9 @@ class Script:
                 node.listener.shutdown(socket.SHUT_RDWR)
                 node.close()
         addresses = [f"{'https' if tls else 'http'}://{node.address}" for node in self.nodes]
-        self.client = {"nodes": addresses, **credentials.files(self.script.get("client", {}))}
+        self.client = {"nodes": addresses, "cluster_id": CLUSTER_ID, **credentials.files(self.script.get("client", {}))}
+        if self.client["cluster_id"] is None:
+            del self.client["cluster_id"]
         if replicas := self.script.get("read_endpoints"):
             self.client["read_endpoints"] = [addresses[index] for index in replicas]
             self.client["nodes"] = [address for index, address in enumerate(addresses) if index not in replicas]
@@ -427,7 +431,7 @@ class Script:
                 yield f"call {index} must report {len(call['calls'])} results, and reported {json.dumps(result)}"
             for inner, reported in zip(call["calls"], result) if "calls" in call else [(call, result)]:
                 if "says" in inner:
-                    yield from self.missing_from_message(index, inner, reported)
+                    yield from self.faults_in_message(index, inner, reported)
                 if not matches(inner["result"], reported):
                     yield f"call {index}: {json.dumps(inner)} reported {json.dumps(reported)[:1000]}"
         asked, wanted = [str(request) for request in self.requests], self.script.get("requests", [])
@@ -440,8 +444,8 @@ class Script:
         if not matches(wanted, asked):
             yield "it must ask\n      " + "\n      ".join(wanted) + "\n    and asked\n      " + "\n      ".join(asked)
         named = [request.headers.get("jangbu-cluster-id") for request in self.requests]
-        if named != self.script.get("cluster_ids", named):
-            yield f"the requests must name the clusters {self.script['cluster_ids']}, and named {named}"
+        if any(cluster_id != self.client.get("cluster_id") for cluster_id in named):
+            yield f"each request must name the cluster {self.client.get('cluster_id')}, and they named {named}"
         shown = [request.headers.get("authorization") for request in self.requests]
         if shown != self.script.get("authorizations", shown):
             yield f"the requests must have the authorizations {self.script['authorizations']}, and had {shown}"
@@ -468,13 +472,16 @@ class Script:
         if not self.seconds_min <= seconds <= self.seconds_max * self.stretch:
             yield f"it must take {self.seconds_min} to {self.seconds_max} s, and took {seconds:.2f} s"
 
-    def missing_from_message(self, index, call, reported):
-        """Takes the error's message out of a call's report, and checks that it has the texts that the script names."""
+    def faults_in_message(self, index, call, reported):
+        """Takes the error's message out of a call's report, and checks it against `says` and `never_says`."""
         message = reported.pop("message", "") if isinstance(reported, dict) else ""
         for template in call["says"]:
             text = template.format(*(node.address for node in self.nodes))
             if text not in f"^{message}":
                 yield f"call {index}: its error must say {text!r}, and says {message!r}"
+        for text in call.get("never_says", []):
+            if text in message:
+                yield f"call {index}: its error must not say {text!r}, and says {message!r}"
 
     def altered_steps(self):
         given = [steps.of_call(call) for call in flattened(self.calls) if call["call"] in steps.BODIES]
@@ -499,7 +506,9 @@ def play(command, only=""):
     """Returns the names of the scripts that failed."""
     failed = []
     paths = sorted(path for path in DIRECTORY.glob("*.json") if re.search(only, path.stem))
-    runner = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
+    # Only a script decides whether its client has a cluster id.
+    variables = {name: value for name, value in os.environ.items() if name != "JANGBU_CLUSTER_ID"}
+    runner = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8", env=variables)
     with tempfile.TemporaryDirectory() as directory:
         credentials = Credentials(directory)
         for path in paths:

@@ -124,6 +124,8 @@ def response(step, given):
     """Returns the response to a single step: its result, or a problem that has the result's fields."""
     body = result(step, given)
     code = HTTP_CODES.get(given["status"], 422)
+    if step["step"] == "hold" and given["status"] == "exists" and given["state"] != "held":
+        code = 409
     if code >= 400:
         body.update(status=code, reason=given["status"], done="not_by_this_call")
     return {"status": code, "json": body}

@@ -83,6 +83,15 @@ class Transactions(unittest.TestCase):
         self.assertEqual(self.call("void"), {"status": "exists", "state": "expired"})
         self.assertEqual(self.available(self.wallet), 2000)
 
+    def test_a_retry_of_a_captured_hold_is_already_booked(self):
+        hold = {"items": self.fare(800), "hold": {}}
+        held = self.call("hold", **hold)
+        self.call("capture", all=True)
+        original = {**held, "status": "exists", "state": "posted"}
+        self.assertEqual(self.call("hold", **hold), {"error": "AlreadyBooked", "result": original})
+        self.assertEqual(self.together([self.member("hold", **hold)]), ["posted"])
+        self.assertEqual(self.available(self.wallet), 1200)
+
     def test_a_caller_that_has_forgotten_its_attempt_pays_once(self):
         items = self.fare(2500)
         self.assert_has(self.call("pay", items=items), status="exceeds_credits", next_attempt=2)
