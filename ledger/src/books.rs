@@ -101,6 +101,8 @@ pub struct Books {
     is_chain_open: bool,
     /// Whether the rules for named accounts apply (`named.rs`).
     has_names: bool,
+    /// Whether a void keeps the refusal that it replaces.
+    keeps_declines: bool,
 }
 
 /// The author of the current request.
@@ -187,6 +189,7 @@ impl Books {
             undo_changes: Vec::new(),
             is_chain_open: false,
             has_names: true,
+            keeps_declines: true,
         }
     }
 
@@ -335,6 +338,16 @@ impl Books {
 
     pub(crate) fn has_names(&self) -> bool {
         self.has_names
+    }
+
+    /// Sets whether a void keeps the refusal of its transaction's payment or hold. It does by default. The store
+    /// disables this below cluster version 4.
+    pub fn set_keeps_declines(&mut self, keeps_declines: bool) {
+        self.keeps_declines = keeps_declines;
+    }
+
+    pub(crate) fn keeps_declines(&self) -> bool {
+        self.keeps_declines
     }
 }
 

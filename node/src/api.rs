@@ -26,6 +26,9 @@ use crate::config::Limits;
 /// The size of the largest request to the health and reflection services. Such requests hold only names.
 pub const SMALL_MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
+/// The number of results on a page if the caller gives no `limit`.
+const LIMIT_DEFAULT: u32 = 100;
+
 /// The longest verification: enough to read terabytes.
 const VERIFICATION_MAX: Duration = Duration::from_secs(24 * 3_600);
 

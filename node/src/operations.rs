@@ -72,6 +72,8 @@ pub const OPERATIONS: &[Operation] = &[
     GET_NAMED_ACCOUNT,
     OPEN_NAMED_ACCOUNT,
     LIST_LEDGERS,
+    GET_STEP_STATEMENT,
+    LIST_ACCOUNTS,
 ];
 
 /// This operation shares its metric with [`CREATE_TRANSFERS`], so that dashboards and alerts see all payments.
@@ -261,6 +263,24 @@ pub const LIST_LEDGERS: Operation = Operation {
     metric: "list_ledgers",
 };
 
+pub const GET_STEP_STATEMENT: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetStepStatement",
+    routes: &[Route {
+        method: "GET",
+        path: "/v1/ledgers/{ledger}/accounts/{name}/statement",
+        endpoint: Endpoint::GetStepStatement,
+    }],
+    roles: READ,
+    metric: "get_step_statement",
+};
+
+pub const LIST_ACCOUNTS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/ListAccounts",
+    routes: &[Route { method: "GET", path: "/v1/ledgers/{ledger}/accounts", endpoint: Endpoint::ListAccounts }],
+    roles: READ,
+    metric: "list_accounts",
+};
+
 /// Selects the code in `api/http/operations.rs` that decodes a route's request and encodes its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
@@ -285,6 +305,8 @@ pub enum Endpoint {
     GetNamedAccount,
     OpenNamedAccount,
     ListLedgers,
+    GetStepStatement,
+    ListAccounts,
     /// The OpenAPI document.
     Document,
     /// The page that displays the OpenAPI document.

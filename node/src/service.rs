@@ -14,6 +14,7 @@
 //! Not here: what a caller may do (`authorization.rs`), which calls are admitted (`limits.rs`), the accounting rules
 //! (`ledger`).
 
+mod account_list;
 mod change_events;
 mod event_status;
 mod ledgers;
@@ -21,6 +22,7 @@ mod naming;
 mod opening;
 mod repeated_chain;
 mod single_transfer;
+mod statement;
 mod transactions;
 
 use std::sync::Arc;
@@ -40,7 +42,12 @@ use jangbu_raft_store::{Page, Read, StateReader, StoreError, blocking::READ_THRE
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
-    event_status::EventStatus, ledgers::Resolved, naming::Namer, single_transfer::CreatedTransfer,
+    account_list::AccountListQuery,
+    event_status::EventStatus,
+    ledgers::Resolved,
+    naming::Namer,
+    single_transfer::CreatedTransfer,
+    statement::{StatementAccount, StatementQuery},
     transactions::CreatedSteps,
 };
 pub use crate::call::CallContext;

@@ -16,12 +16,14 @@ mod read;
 mod record;
 mod reply;
 mod request;
+mod statement;
 mod step;
 #[cfg(test)]
 mod tests;
 mod transaction;
 
 pub(crate) use condition::RequirementFields;
+pub use condition::{read_signed_amount, signed_amount_to_wire};
 pub use histories::{BATCH_FILTERS_MAX, batch_filters, check_batch_filter, pack_page, unpack_page};
 pub use node::{bytes_16, node_from_wire, node_to_wire};
 pub use number::{u128_from_wire, u128_to_wire};
@@ -42,6 +44,7 @@ pub use reply::{
 };
 pub use request::{accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire};
 pub(crate) use request::{check_amount_set, check_times};
+pub use statement::{step_statement, step_statement_reply};
 pub use step::{named_steps, steps, steps_to_wire, submitted_steps, unpack_submitted_steps};
 pub(crate) use step::{portion, selection};
 pub use transaction::transaction_reply;

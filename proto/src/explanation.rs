@@ -24,7 +24,9 @@ fn sentence(refusal: &StepRefusal, account_name: &str) -> String {
         name => Some(format!("`{name}`")),
     };
     let reason = match (account.as_deref(), &refusal.breach, Measure::limited_by(refusal.cause)) {
-        (Some(account), Some(breach), Some(measure)) => breach_reason(account, breach, measure),
+        (Some(account), Some(breach), Some(measure)) => {
+            breach_reason(account, breach, measure) + uncounted_part(refusal)
+        }
         (Some(account), _, _) => account_reason(refusal.cause, account),
         (None, _, _) => step_reason(refusal.cause).to_owned(),
     };
@@ -51,6 +53,17 @@ pub fn explain_with_name(status: Status, refusal: &StepRefusal, account_name: &s
     match status {
         Status::AttemptAlreadyRefused => format!("an earlier, different request was refused because {explanation}"),
         _ => explanation,
+    }
+}
+
+/// Returns the clause that says what a refusal's numbers leave out. The rules stop at the first check that fails, and a
+/// refusal doesn't record whether anything followed.
+fn uncounted_part(refusal: &StepRefusal) -> &'static str {
+    match (&refusal.item, refusal.step_index) {
+        (Some(_), Some(_)) => ", not counting any later items or linked steps",
+        (Some(_), None) => ", not counting any later items",
+        (None, Some(_)) => ", not counting any later linked steps",
+        (None, None) => "",
     }
 }
 
@@ -147,8 +160,8 @@ mod tests {
         let overdrawn = StepRefusal { item, breach: breach(-50, 10, -90), ..refusal(Status::ExceedsCredits) };
         assert_eq!(
             explain_refusal(&overdrawn),
-            "the available balance of account 2 would have gone from 10 to -90, below the limit of -50 \
-             (exceeds_credits in item `fare` at 2027-01-05T14:02:07Z)"
+            "the available balance of account 2 would have gone from 10 to -90, below the limit of -50, not counting \
+             any later items (exceeds_credits in item `fare` at 2027-01-05T14:02:07Z)"
         );
 
         let already_over = StepRefusal { breach: breach(100, 120, 120), ..refusal(Status::AboveMaxDebits) };

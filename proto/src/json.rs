@@ -13,6 +13,7 @@
 
 mod declaration;
 mod read;
+mod statement;
 mod step;
 mod transaction;
 mod value;
@@ -20,10 +21,11 @@ mod write;
 
 pub use declaration::DeclarationView;
 pub use read::{ACCOUNT_FIELDS, TRANSFER_FIELDS, read_account, read_accounts, read_ids, read_transfer, read_transfers};
+pub use statement::LineView;
 pub use step::{StepRoute, read_named_step, read_named_steps, read_step, read_steps};
-pub use transaction::{BookedStepView, ItemView, StepRefusalView, StepResultView, TransactionView};
+pub use transaction::{BalanceAfterView, BookedStepView, ItemView, StepRefusalView, StepResultView, TransactionView};
 pub(crate) use value::shortened;
-pub use value::{format_time, parse_id, parse_number, parse_time, parse_time_bound};
+pub use value::{format_time, parse_id, parse_number, parse_signed_amount, parse_time, parse_time_bound};
 pub use write::{
     AccountView, BalanceAtView, BalanceView, ChangeEventView, LegView, PendingView, TransferView, difference,
     event_kind_name, pending_state_name,

@@ -8,6 +8,7 @@
 //! json                 the same records in JSON
 //! chart                the declarations of ledgers
 //! names                resolves the names in a request to numbers
+//! statement            an account's statement, with a line for each step
 //! request              a client's request, packed and summarised
 //! batch                the body of a log entry, and its replies
 //! entry                a log entry, on disk and between replicas
@@ -45,6 +46,7 @@ mod reader;
 pub mod reason;
 pub mod request;
 mod secret;
+pub mod statement;
 pub mod token;
 mod uint128;
 

@@ -139,6 +139,16 @@ impl<'a> Resolver<'a> {
         Ok(id)
     }
 
+    /// Returns the code of a kind of account in the selected ledger. The kind's accounts may be named or numeric.
+    pub fn account_code(&mut self, kind_name: &str) -> Result<u16, String> {
+        let declaration = self.declaration()?;
+        let Some(kind) = declaration.account_kind(kind_name) else {
+            let known = declaration.accounts.iter().map(|kind| kind.name.as_str());
+            return Err(self.unknown_kind(declaration, "account", kind_name, known));
+        };
+        Ok(declared_code(kind.code))
+    }
+
     /// Returns the code of a kind of transfer in the selected ledger.
     pub fn transfer_code(&mut self, kind_name: &str) -> Result<u16, String> {
         let declaration = self.declaration()?;

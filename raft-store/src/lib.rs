@@ -65,7 +65,7 @@ pub use jangbu_raft_log::{
 };
 pub use loader::{StoreLoader, UNFINISHED_RESTORE_FILE};
 pub use read_error::is_read_error;
-pub use reader::{MissingStart, Page, Read, ScrubPass, ScrubStep, StateReader, VerifyReport};
+pub use reader::{AccountListFilter, MissingStart, Page, Read, ScrubPass, ScrubStep, StateReader, VerifyReport};
 pub use snapshot::{
     SnapshotData,
     receive::{Incoming, OfferResponse, ReceiveError, SnapshotReceiver},

@@ -18,6 +18,7 @@
 //!
 //! Not here: whether this replica is fresh enough to serve a read (`node`), and the encoding of responses (`proto`).
 
+mod account_list;
 mod references;
 mod scan;
 mod scrub;
@@ -30,6 +31,7 @@ use std::{
     sync::{self, Arc},
 };
 
+pub use account_list::AccountListFilter;
 use jangbu_control::{Quotas, Suspension};
 use jangbu_ledger::{
     Account, AccountId, Authors, EventNumber, Head, JournalEvent, QueryFilter, Slot, Transfer, TransferId,
@@ -416,15 +418,20 @@ impl StateReader {
 
     /// The transfers of these events, from memory or from the disk.
     async fn transfers_at(&self, numbers: Vec<EventNumber>) -> Result<Vec<Transfer>, StoreError> {
+        Ok(self.events_at(numbers).await?.into_iter().map(|event| event.transfer).collect())
+    }
+
+    /// Returns these events, from memory or from the disk.
+    async fn events_at(&self, numbers: Vec<EventNumber>) -> Result<Vec<JournalEvent>, StoreError> {
         let (recent, flushed) = {
             let state = self.shared.read();
-            let transfer = |number: &EventNumber| state.books.recent_event(*number).map(|event| event.transfer.clone());
-            (Vec::from_iter(numbers.iter().map(transfer)), state.flushed.clone())
+            let event = |number: &EventNumber| state.books.recent_event(*number).cloned();
+            (Vec::from_iter(numbers.iter().map(event)), state.flushed.clone())
         };
         let older = numbers.into_iter().zip(&recent).filter(|(_, found)| found.is_none());
         let older = Vec::from_iter(older.map(|(number, _)| number));
         let older = if older.is_empty() { Vec::new() } else { self.on_disk(move || flushed.events(&older)).await? };
-        let mut older = older.into_iter().map(|event| event.transfer);
+        let mut older = older.into_iter();
         Ok(recent.into_iter().filter_map(|found| found.or_else(|| older.next())).collect())
     }
 

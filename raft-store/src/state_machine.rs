@@ -22,7 +22,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
-use jangbu_control::{ControlError, VERSION_WITH_ADMIN, VERSION_WITH_NAMES};
+use jangbu_control::{ControlError, VERSION_WITH_ADMIN, VERSION_WITH_NAMES, VERSION_WITH_PAID_BY};
 use jangbu_ledger::{
     Account, Amount, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState, Step,
     StepOutcome, Transfer, TransferFlags, TransferId,
@@ -179,9 +179,10 @@ impl StateMachine {
 
         let mut replies = RepliesBuilder::new();
         let mut state = self.shared.write();
-        // The books don't store this switch. It is set here because every request passes here, also in a replay.
-        let has_names = state.control.version() >= VERSION_WITH_NAMES;
-        state.books.set_has_names(has_names);
+        // The books don't store these switches. They are set here because every request passes here, also in a replay.
+        let version = state.control.version();
+        state.books.set_has_names(version >= VERSION_WITH_NAMES);
+        state.books.set_keeps_declines(version >= VERSION_WITH_PAID_BY);
         let scratch = &mut self.scratch;
         load(&mut state, results);
 

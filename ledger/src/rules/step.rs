@@ -183,6 +183,7 @@ fn decide(
     // A void also succeeds if nothing is held, so a caller that doesn't know the outcome of its hold can give up.
     match (step.kind(), progress) {
         (StepKind::Void, Progress::Unused) => {
+            keep_decline(books, key);
             let voided = Fault::from(Status::TransactionVoided);
             let refusal = voided.into_refusal(books, StepRefusal::ALL_ATTEMPTS, fingerprint, time.first);
             books.record_step(key.opening(), StepRecord::Refused(refusal));
@@ -204,6 +205,18 @@ fn decide(
             books.record_step(key.clone(), record.clone());
             (status, Some(record))
         }
+    }
+}
+
+/// Copies the refusal of a transaction's payment or hold, which a void is about to replace, to the void's unused key.
+/// Support staff can then still see why the transaction was declined.
+fn keep_decline(books: &mut Books, void: &StepKey) {
+    if !books.keeps_declines() || books.find_step(void).is_some() {
+        return;
+    }
+    if let Some(StepRecord::Refused(decline)) = books.find_step(&void.opening()) {
+        let kept = StepRefusal { attempt: StepRefusal::NO_ATTEMPT, ..decline.clone() };
+        books.record_step(void.clone(), StepRecord::Refused(kept));
     }
 }
 
@@ -247,7 +260,7 @@ fn plan_legs(books: &Books, step: &Step, progress: Progress, time: StepTime) -> 
         (Action::Refund { items, .. }, Progress::Posted(payment)) => {
             let paid = booked_legs(books, payment);
             refuse_if!(effective_at < paid[0].leg.effective_at, Status::EffectiveAtBeforePayment.into());
-            refund::plan(books, items, &paid)
+            refund::plan(books, step, items, &paid)
         }
         _ => Err(progress.status_of_wrong_step().into()),
     }

@@ -15,6 +15,7 @@
 //!             3 capture  [item]?                                 without the list, captures the whole hold
 //!             4 void
 //!             5 refund   refund_id, [name, amount u128?]?        without the list, refunds all items
+//!           A refund with `paid_by` has version 2, and ends with paid_by u128.
 //! item      name, amount u128?, code u16?, to u128?, [source], [split]
 //! source    account_id u128, max u128?, up_to_balance u8
 //! split     account_id u128, code u16, and one of: 0, amount u128 | 1, numerator u64, denominator u64 | 2 for the rest
@@ -42,6 +43,7 @@ use super::{
 use crate::{AccountId, Amount, Balances, EventNumber, Invalid, SignedAmount, StepStatus, Text};
 
 const BODY_VERSION: u8 = 1;
+const BODY_VERSION_WITH_PAID_BY: u8 = 2;
 const LEG_VERSION: u8 = 1;
 
 const FLAG_LINKED: u8 = 1;
@@ -78,7 +80,8 @@ impl Step {
     }
 
     fn encode_body(&self, out: &mut Vec<u8>) {
-        BODY_VERSION.put(out);
+        let version = if self.paid_by.is_some() { BODY_VERSION_WITH_PAID_BY } else { BODY_VERSION };
+        version.put(out);
         self.ledger.put(out);
         self.transaction_id.put(out);
         self.effective_at.put(out);
@@ -97,6 +100,9 @@ impl Step {
                 items.put(out);
             }
         }
+        if let Some(paid_by) = self.paid_by {
+            paid_by.put(out);
+        }
     }
 
     /// Takes what `encode` wrote from the front of `bytes`, and validates it. `include_legs` is always false.
@@ -109,9 +115,11 @@ impl Step {
         let linked = flags & FLAG_LINKED != 0;
         let conditions = if flags & FLAG_HAS_CONDITIONS != 0 { take_conditions(bytes)? } else { Vec::new() };
 
-        if u8::take(bytes)? != BODY_VERSION {
-            return Err(unknown("version").into());
-        }
+        let has_paid_by = match u8::take(bytes)? {
+            BODY_VERSION => false,
+            BODY_VERSION_WITH_PAID_BY => true,
+            _ => return Err(unknown("version").into()),
+        };
         let ledger = take(bytes)?;
         let transaction_id = take(bytes)?;
         let effective_at = take(bytes)?;
@@ -123,6 +131,7 @@ impl Step {
             StepKind::Void => Action::Void,
             StepKind::Refund => Action::Refund { refund_id: take(bytes)?, items: take(bytes)? },
         };
+        let paid_by = if has_paid_by { Some(take(bytes)?) } else { None };
 
         let step = Step {
             ledger,
@@ -130,6 +139,7 @@ impl Step {
             action,
             attempt,
             effective_at,
+            paid_by,
             text,
             conditions,
             linked,

@@ -63,7 +63,7 @@ impl Leg {
 pub enum LegRole {
     /// A source pays the item's account `to`.
     Source = 1,
-    /// The item's account `to` pays a split.
+    /// The item's account `to` pays a split. In a refund, a split or the account `paid_by` pays `to`.
     Split = 2,
 }
 

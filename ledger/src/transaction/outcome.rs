@@ -3,7 +3,7 @@
 use alloc::{boxed::Box, vec::Vec};
 
 use super::{Fingerprint, LegRole, Name, StepKind};
-use crate::{AccountId, Amount, EventNumber, SignedAmount, StepStatus, Transfer, TransferFlags};
+use crate::{AccountId, Amount, Balances, EventNumber, SignedAmount, StepStatus, Transfer, TransferFlags};
 
 /// The state of a transaction. Refunds don't change it. The number is the wire value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -111,6 +111,10 @@ impl StepRefusal {
     /// stores such a refusal for the transaction's payment or hold.
     pub const ALL_ATTEMPTS: u32 = u16::MAX as u32 + 1;
 
+    /// The attempt of a declined payment's or hold's refusal, once a void has moved it to the void's own key. It is
+    /// below all that a caller can send, so the refusal never answers a step.
+    pub const NO_ATTEMPT: u32 = 0;
+
     pub fn is_final(&self) -> bool {
         self.attempt == StepRefusal::ALL_ATTEMPTS
     }
@@ -148,6 +152,9 @@ pub struct StepResult {
     pub items: Vec<(Name, Amount)>,
     /// The booked legs. The list is empty unless the step had [`include_legs`](crate::Step::include_legs).
     pub legs: Vec<Transfer>,
+    /// The balances of the legs' accounts immediately after the step was booked, in the order of their first legs. The
+    /// list is empty if `legs` is.
+    pub balances: Vec<(AccountId, Balances)>,
     /// The stored refusal, if the rules refused the step. With `attempt_already_refused` it is the earlier refusal.
     pub refusal: Option<StepRefusal>,
 }
@@ -172,6 +179,8 @@ pub struct Transaction {
     pub steps: Vec<BookedStep>,
     /// The cursor of the next page, if more steps follow.
     pub next: Option<u64>,
+    /// If the transaction was voided after its payment or hold had been refused, the last such refusal. It is final.
+    pub refusal: Option<StepRefusal>,
 }
 
 impl Transaction {

@@ -21,6 +21,9 @@ pub struct Step {
     /// The past time at which a payment, capture or refund counts in reports, in nanoseconds since the Unix epoch. The
     /// default is the timestamp of the step's first leg.
     pub effective_at: Option<u64>,
+    /// The account that pays for a refund. It pays each item's `to` the refunded amount, unless it is that account, and
+    /// the splits return nothing. Other steps can't have it.
+    pub paid_by: Option<AccountId>,
     /// The reference and the memo that each leg gets.
     pub text: Text,
     /// Up to [`CONDITIONS_MAX`](crate::CONDITIONS_MAX) requirements on accounts. A void can't have any. Conditions are
@@ -127,6 +130,7 @@ impl Step {
             action,
             attempt: 1,
             effective_at: None,
+            paid_by: None,
             text: Text::NONE,
             conditions: Vec::new(),
             linked: false,

@@ -74,6 +74,10 @@ impl Step {
         require(self.text.leg().is_none(), "text", "must not contain leg metadata")?;
         self.validate_effective_at()?;
         self.validate_conditions()?;
+        if let Some(paid_by) = self.paid_by {
+            require(self.kind() == StepKind::Refund, "paid_by", "is allowed only in a refund")?;
+            validate_account(paid_by, "paid_by")?;
+        }
 
         match &self.action {
             Action::Void | Action::Capture { items: Selection::All } => Ok(()),

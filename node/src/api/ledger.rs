@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::names::AddNames;
 use super::{
+    LIMIT_DEFAULT,
     authentication::authorization_of,
     deadline,
     status::{span_error, to_status},
@@ -33,7 +34,10 @@ use crate::{
     operations::{self, Operation},
     outcomes::{Outcomes, TrackedCall},
     process::Process,
-    service::{CallContext, Created, CreatedSteps, CreatedTransfer, LedgerService, Resolved},
+    service::{
+        AccountListQuery, CallContext, Created, CreatedSteps, CreatedTransfer, LedgerService, Resolved,
+        StatementAccount, StatementQuery,
+    },
     traces::Parent,
 };
 
@@ -152,6 +156,45 @@ impl Ledger for LedgerApi {
             Ok(v1::OpenNamedAccountReply { applied_at: reply.applied_at, result: reply.results.pop(), account_id })
         };
         self.answer(&operations::OPEN_NAMED_ACCOUNT, request, work).await
+    }
+
+    async fn get_step_statement(
+        &self,
+        request: Request<v1::GetStepStatementRequest>,
+    ) -> Result<Response<v1::GetStepStatementReply>, Status> {
+        let work = async |call: CallContext, asked: v1::GetStepStatementRequest| {
+            let consistency = consistency(asked.read.as_ref())?;
+            let account = self.statement_account(&call, asked.account, asked.account_id).await?;
+            let query = StatementQuery { since: asked.since, until: asked.until, limit: limit_or_default(asked.limit) };
+            let (at, statement) = self.service.get_step_statement(&call, consistency, &account, query).await?;
+            Ok(convert::step_statement_reply(at.into(), statement))
+        };
+        self.answer(&operations::GET_STEP_STATEMENT, request, work).await
+    }
+
+    async fn list_accounts(
+        &self,
+        request: Request<v1::ListAccountsRequest>,
+    ) -> Result<Response<v1::ListAccountsReply>, Status> {
+        let work = async |call: CallContext, asked: v1::ListAccountsRequest| {
+            let consistency = consistency(asked.read.as_ref())?;
+            let query = AccountListQuery {
+                ledger: self.service.resolve_ledger(&call, "ledger_name", asked.ledger, &asked.ledger_name).await?,
+                kind: asked.kind,
+                min_balance: asked.min_balance.as_ref().map(convert::read_signed_amount),
+                max_balance: asked.max_balance.as_ref().map(convert::read_signed_amount),
+                since: asked.since,
+                limit: limit_or_default(asked.limit),
+            };
+            let (at, list) = self.service.list_accounts(&call, consistency, query).await?;
+            let reply = v1::ListAccountsReply {
+                read_at: Some(at.into()),
+                accounts: list.accounts.iter().map(convert::account_to_wire).collect(),
+                next_since: list.next_since.unwrap_or(0),
+            };
+            Ok(self.with_names(&call.caller, reply))
+        };
+        self.answer(&operations::LIST_ACCOUNTS, request, work).await
     }
 
     async fn lookup_accounts(
@@ -338,6 +381,10 @@ fn converted<M, T>(message: M, convert: impl FnOnce(&M) -> T) -> T {
     convert(&message)
 }
 
+fn limit_or_default(limit: u32) -> u32 {
+    if limit == 0 { LIMIT_DEFAULT } else { limit }
+}
+
 impl LedgerApi {
     /// Books the steps of a unary call, or of a request on the `Submit` stream.
     async fn create_steps(
@@ -361,6 +408,24 @@ impl LedgerApi {
             CallError::Malformed(malformed) => malformed.within("account").into(),
             error => error,
         })
+    }
+
+    /// Returns the account of a statement, which has either a name in `account` or an `id`.
+    async fn statement_account(
+        &self,
+        call: &CallContext,
+        account: Option<v1::NamedAccount>,
+        id: Option<v1::Uint128>,
+    ) -> Result<StatementAccount, CallError> {
+        if id.is_none() {
+            return self.resolve_account(call, account).await.map(StatementAccount::Named);
+        }
+        let v1::NamedAccount { ledger, ledger_name, name } = account.unwrap_or_default();
+        if !name.is_empty() {
+            return Err(Malformed::new("account.name", "must not be set together with `account_id`").into());
+        }
+        let ledger = self.service.resolve_ledger(call, "account.ledger_name", ledger, &ledger_name).await?;
+        Ok(StatementAccount::Numeric { ledger, id: AccountId(convert::u128_from_wire(&id)) })
     }
 
     fn with_names<R: AddNames>(&self, caller: &Authorization, mut reply: R) -> R {

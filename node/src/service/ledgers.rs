@@ -61,14 +61,18 @@ impl LedgerService {
             // The future is boxed, so that the usual request doesn't carry its state.
             Box::pin(self.catch_up(call)).await?;
             has_caught_up = true;
-            if self.state.version() < VERSION_WITH_NAMES {
-                let message = format!(
-                    "names require cluster version {VERSION_WITH_NAMES}: upgrade all nodes, and then run `jangbu \
-                     upgrade finalize`"
-                );
-                return Err(CallError::precondition(reason::WRONG_VERSION, message));
-            }
+            self.check_version(VERSION_WITH_NAMES, "names require")?;
         }
+    }
+
+    /// Fails if this replica's cluster version is below `required`. The message begins with `feature_requires`.
+    pub(super) fn check_version(&self, required: u32, feature_requires: &str) -> Result<(), CallError> {
+        if self.state.version() >= required {
+            return Ok(());
+        }
+        let advice = "upgrade all nodes, and then run `jangbu upgrade finalize`";
+        let message = format!("{feature_requires} cluster version {required}: {advice}");
+        Err(CallError::precondition(reason::WRONG_VERSION, message))
     }
 
     /// Returns the number of a ledger that is given by its `number` or by its `name`. `field` is the path for an error.

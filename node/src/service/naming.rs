@@ -51,12 +51,17 @@ impl Namer<'_> {
 
     /// Returns the names of a transfer, or `None` if its ledger isn't declared.
     pub fn transfer(&mut self, ledger: u32, code: u16, debit: AccountId, credit: AccountId) -> Option<TransferNames> {
-        let declaration = self.declaration(ledger)?;
-        let ledger_name = declaration.name.clone();
-        let kind = declaration.transfer_kind_with_code(code).map(|kind| kind.name.clone()).unwrap_or_default();
+        let ledger_name = self.declaration(ledger)?.name.clone();
+        let kind = self.transfer_kind(ledger, code);
         let debit_account_name = self.account_name(Some(debit));
         let credit_account_name = self.account_name(Some(credit));
         Some(TransferNames { ledger_name, kind, debit_account_name, credit_account_name })
+    }
+
+    /// Returns the name of a kind of transfer. It is empty if the ledger declares no kind with this code.
+    pub fn transfer_kind(&mut self, ledger: u32, code: u16) -> String {
+        let kind = self.declaration(ledger).and_then(|declaration| declaration.transfer_kind_with_code(code));
+        kind.map(|kind| kind.name.clone()).unwrap_or_default()
     }
 
     /// Returns the name of an account. It is empty if there is no account, or if the account has no name.

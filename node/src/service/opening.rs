@@ -50,7 +50,15 @@ impl Limit {
             reason::LOW_DISK_SPACE => StepStatus::LowDiskSpace,
             _ => StepStatus::QuotaExceeded,
         };
-        StepResult { status, state: None, booked: false, items: Vec::new(), legs: Vec::new(), refusal: None }
+        StepResult {
+            status,
+            state: None,
+            booked: false,
+            items: Vec::new(),
+            legs: Vec::new(),
+            balances: Vec::new(),
+            refusal: None,
+        }
     }
 }
 
@@ -275,6 +283,7 @@ fn used_accounts(steps: &[Step]) -> Vec<UsedAccount> {
     let mut used = Vec::new();
     for step in steps {
         used.extend(step.conditions.iter().map(|condition| required(condition.account_id)));
+        used.extend(step.paid_by.map(required));
         for item in step.items() {
             used.extend(item.to.map(required));
             used.extend(item.splits.iter().map(|split| required(split.account_id)));

@@ -17,15 +17,15 @@
 use std::collections::BTreeSet;
 
 use jangbu_ledger::{
-    LegRange, Name, Step, StepKind, StepOutcome, StepRecord, StepResult, StepStatus, TransactionLookup, Transfer,
-    item_amounts,
+    AccountId, Balances, JournalEvent, LegRange, Name, Step, StepKind, StepOutcome, StepRecord, StepResult, StepStatus,
+    TransactionLookup, item_amounts,
 };
 use jangbu_proto::{
     Malformed,
     convert::Consistency,
     request::{PackedRequest, Priority},
 };
-use jangbu_raft_store::Read;
+use jangbu_raft_store::{Read, control::VERSION_WITH_PAID_BY};
 
 use super::{CallContext, LedgerService, only_reply};
 use crate::{
@@ -51,6 +51,11 @@ impl LedgerService {
         let mut request = PackedRequest::of_steps(steps)?;
         call.caller.check_roles(request.roles)?;
         call.caller.check_request(&request.ledgers)?;
+        // An older binary can't decode `paid_by`, so it must not reach the log while the cluster can roll back.
+        if steps.iter().any(|step| step.paid_by.is_some()) && self.state.version() < VERSION_WITH_PAID_BY {
+            Box::pin(self.catch_up(call)).await?;
+            self.check_version(VERSION_WITH_PAID_BY, "`paid_by` requires")?;
+        }
         self.weigh_holds(steps, &mut request);
         let priority = request.priority;
 
@@ -94,7 +99,7 @@ impl LedgerService {
         log_index: u64,
         steps: &[Step],
         outcomes: &[StepOutcome],
-    ) -> Result<Vec<Vec<Transfer>>, CallError> {
+    ) -> Result<Vec<Vec<JournalEvent>>, CallError> {
         let mut ranges: Vec<LegRange> = Vec::new();
         let mut cost = ReadCost { items_count: 0, source: ReadSource::Memory };
         let mut repeated_count = 0;
@@ -123,7 +128,7 @@ impl LedgerService {
         if !self.applied.reached(log_index, call.deadline).await {
             return Err(CallError::outcome_unknown());
         }
-        self.admission.run_query(call, cost, self.state.step_legs(ranges)).await
+        self.admission.run_query(call, cost, self.state.step_events(ranges)).await
     }
 
     /// Returns what a ledger has under a transaction's id. `cursor` is the `next` of the previous page, if any.
@@ -162,26 +167,42 @@ fn legs_to_read(step: &Step, outcome: &StepOutcome) -> Option<LegRange> {
 }
 
 /// Joins the outcomes of steps with `legs`, which has a list for each step that has [`legs_to_read`].
-fn results_of(steps: &[Step], outcomes: Vec<StepOutcome>, legs: Vec<Vec<Transfer>>) -> Vec<StepResult> {
+fn results_of(steps: &[Step], outcomes: Vec<StepOutcome>, legs: Vec<Vec<JournalEvent>>) -> Vec<StepResult> {
     let mut legs = legs.into_iter();
     let mut results = Vec::with_capacity(outcomes.len());
     for (step, outcome) in steps.iter().zip(outcomes) {
         let were_legs_read = legs_to_read(step, &outcome).is_some();
         let StepOutcome { status, state, record, items } = outcome;
-        let mut result = StepResult { status, state, booked: false, items, legs: Vec::new(), refusal: None };
+        let mut result =
+            StepResult { status, state, booked: false, items, legs: Vec::new(), balances: Vec::new(), refusal: None };
         match record {
             Some(StepRecord::Booked(_)) => result.booked = true,
             Some(StepRecord::Refused(refusal)) => result.refusal = Some(refusal),
             None => {}
         }
         if were_legs_read {
-            let step_legs = legs.next().expect("each range of legs was read");
-            result.items = item_amounts(&step_legs);
+            let events = legs.next().expect("each range of legs was read");
+            result.items = item_amounts(events.iter().map(|event| &event.transfer));
             if step.include_legs {
-                result.legs = step_legs;
+                result.balances = balances_after(&events);
+                result.legs = events.into_iter().map(|event| event.transfer).collect();
             }
         }
         results.push(result);
     }
     results
+}
+
+/// Returns the balances of each account after its last leg among a step's `events`, in the order of the first legs.
+fn balances_after(events: &[JournalEvent]) -> Vec<(AccountId, Balances)> {
+    let mut balances: Vec<(AccountId, Balances)> = Vec::new();
+    for JournalEvent { transfer, debit, credit, .. } in events {
+        for (id, side) in [(transfer.debit_account_id, debit), (transfer.credit_account_id, credit)] {
+            match balances.iter_mut().find(|(listed, _)| *listed == id) {
+                Some((_, earlier)) => *earlier = side.balances,
+                None => balances.push((id, side.balances)),
+            }
+        }
+    }
+    balances
 }

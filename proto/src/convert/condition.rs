@@ -54,7 +54,7 @@ pub(super) fn read_condition(wire: &v1::Condition, names: &mut Resolver<'_>) -> 
     Ok(Condition::new(account_id, fields.into_requirement()?))
 }
 
-pub(super) fn read_signed_amount(wire: &v1::SignedAmount) -> SignedAmount {
+pub fn read_signed_amount(wire: &v1::SignedAmount) -> SignedAmount {
     SignedAmount::new(wire.negative, Amount(u128_from_wire(&wire.magnitude)))
 }
 
@@ -79,7 +79,7 @@ pub(super) fn condition_to_wire(condition: &Condition) -> v1::Condition {
     wire
 }
 
-pub(super) fn signed_amount_to_wire(amount: SignedAmount) -> v1::SignedAmount {
+pub fn signed_amount_to_wire(amount: SignedAmount) -> v1::SignedAmount {
     v1::SignedAmount { negative: amount.is_negative(), magnitude: u128_to_wire(amount.magnitude().0) }
 }
 

@@ -70,6 +70,7 @@ fn read_step(wire: &v1::Step, names: &mut Resolver<'_>) -> Result<Step, Malforme
         action: read_action(action, names)?,
         attempt: u16_from_wire("attempt", wire.attempt.unwrap_or(1))?,
         effective_at: wire.effective_at,
+        paid_by: read_paid_by(action, names)?,
         text: Text::new(&wire.reference, &wire.memo)?,
         conditions: read_list("conditions", &wire.conditions, |condition| read_condition(condition, names))?,
         linked: wire.linked,
@@ -114,7 +115,7 @@ fn read_item(wire: &v1::Item, is_capture: bool, names: &mut Resolver<'_>) -> Res
     let is_held = is_capture && wire.sources.is_empty();
     Ok(Item {
         amount: read_amount(wire.amount, wire.all)?,
-        to: read_payee(wire, names).map_err(|reason| Malformed::new("to_name", reason))?,
+        to: read_optional_account("to", wire.to, &wire.to_name, names)?,
         code: names.leg_code(code, unless_empty(&wire.kind), !wire.to_name.is_empty() && !is_held, &name)?,
         sources: read_list("sources", &wire.sources, |source| read_source(source, names))?,
         splits: read_list("splits", &wire.splits, |split| read_split(split, &name, names))?,
@@ -122,12 +123,24 @@ fn read_item(wire: &v1::Item, is_capture: bool, names: &mut Resolver<'_>) -> Res
     })
 }
 
-fn read_payee(wire: &v1::Item, names: &mut Resolver<'_>) -> Result<Option<AccountId>, String> {
-    match (optional_u128(wire.to), unless_empty(&wire.to_name)) {
-        (id, None) => Ok(id.map(AccountId)),
-        (None, Some(name)) => names.account(name).map(Some),
-        (Some(_), Some(_)) => Err("must not be set together with `to`".to_owned()),
-    }
+fn read_paid_by(wire: &step::Action, names: &mut Resolver<'_>) -> Result<Option<AccountId>, Malformed> {
+    let step::Action::Refund(refund) = wire else { return Ok(None) };
+    read_optional_account("paid_by", refund.paid_by, &refund.paid_by_name, names)
+}
+
+/// Reads an account that may be given by its `id` in a field, or by its `name` in the field with the suffix `_name`.
+fn read_optional_account(
+    field: &str,
+    id: Option<v1::Uint128>,
+    name: &str,
+    names: &mut Resolver<'_>,
+) -> Result<Option<AccountId>, Malformed> {
+    let account = match (optional_u128(id), unless_empty(name)) {
+        (id, None) => return Ok(id.map(AccountId)),
+        (None, Some(name)) => names.account(name),
+        (Some(_), Some(_)) => Err(format!("must not be set together with `{field}`")),
+    };
+    account.map(Some).map_err(|reason| Malformed::new(format!("{field}_name"), reason))
 }
 
 fn unless_empty(text: &str) -> Option<&str> {
@@ -207,7 +220,8 @@ fn action_to_wire(step: &Step) -> step::Action {
         }
         Action::Void => step::Action::Void(step::Void {}),
         Action::Refund { refund_id, items: selection } => {
-            let mut refund = step::Refund { refund_id: refund_id.as_str().to_owned(), ..Default::default() };
+            let paid_by = step.paid_by.map(|id| uint128(id.0));
+            let mut refund = step::Refund { refund_id: refund_id.as_str().to_owned(), paid_by, ..Default::default() };
             match selection {
                 Selection::All => refund.all = true,
                 Selection::Listed(items) => refund.items = items.iter().map(refund_item_to_wire).collect(),

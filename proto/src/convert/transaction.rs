@@ -4,13 +4,13 @@
 
 use bytes::Bytes;
 use jangbu_ledger::{
-    AccountId, Amount, BookedStep, Breach, ItemTotal, Name, StepKind, StepRefusal, StepResult, StepStatus, Transaction,
-    TransactionLookup, TransactionState,
+    AccountId, Amount, Balances, BookedStep, Breach, ItemTotal, Name, StepKind, StepRefusal, StepResult, StepStatus,
+    Transaction, TransactionLookup, TransactionState,
 };
 
 use super::{
     condition::{read_signed_amount, signed_amount_to_wire},
-    number::{enum_from_wire, optional_u128, u128_from_wire, uint128},
+    number::{enum_from_wire, optional_u128, u128_from_wire, u128_to_wire, uint128},
     record::{fingerprint_from_wire, name_from_wire, transfer_from_wire, transfer_to_wire},
     reply::read_list,
 };
@@ -28,6 +28,7 @@ impl From<&StepResult> for v1::StepResult {
             state: result.state.map_or(v1::TransactionState::Unspecified.into(), |state| state.code().into()),
             items: result.items.iter().map(item_to_wire).collect(),
             legs: result.legs.iter().map(transfer_to_wire).collect(),
+            balances: result.balances.iter().map(balances_to_wire).collect(),
             refusal: result.refusal.as_ref().map(v1::StepRefusal::from),
         }
     }
@@ -47,9 +48,31 @@ impl TryFrom<&v1::StepResult> for StepResult {
             booked: wire.booked,
             items: read_list("items", &wire.items, read_item_amount)?,
             legs: read_list("legs", &wire.legs, transfer_from_wire)?,
+            balances: wire.balances.iter().map(read_balances).collect(),
             refusal: wire.refusal.as_ref().map(StepRefusal::try_from).transpose()?,
         })
     }
+}
+
+fn balances_to_wire((id, balances): &(AccountId, Balances)) -> v1::BalanceAfter {
+    v1::BalanceAfter {
+        account_id: u128_to_wire(id.0),
+        account_name: String::new(),
+        debits_pending: u128_to_wire(balances.debits_pending.0),
+        debits_posted: u128_to_wire(balances.debits_posted.0),
+        credits_pending: u128_to_wire(balances.credits_pending.0),
+        credits_posted: u128_to_wire(balances.credits_posted.0),
+    }
+}
+
+fn read_balances(wire: &v1::BalanceAfter) -> (AccountId, Balances) {
+    let balances = Balances {
+        debits_pending: Amount(u128_from_wire(&wire.debits_pending)),
+        debits_posted: Amount(u128_from_wire(&wire.debits_posted)),
+        credits_pending: Amount(u128_from_wire(&wire.credits_pending)),
+        credits_posted: Amount(u128_from_wire(&wire.credits_posted)),
+    };
+    (AccountId(u128_from_wire(&wire.account_id)), balances)
 }
 
 fn read_item_amount(wire: &v1::ItemAmount) -> Result<(Name, Amount), Malformed> {
@@ -130,6 +153,7 @@ impl From<&Transaction> for v1::Transaction {
             items: transaction.items.iter().map(item_to_wire).collect(),
             steps: transaction.steps.iter().map(step_to_wire).collect(),
             next: transaction.next,
+            refusal: transaction.refusal.as_ref().map(v1::StepRefusal::from),
         }
     }
 }
@@ -143,6 +167,7 @@ impl TryFrom<&v1::Transaction> for Transaction {
             items: read_list("items", &wire.items, read_item_total)?,
             steps: read_list("steps", &wire.steps, read_booked_step)?,
             next: wire.next,
+            refusal: wire.refusal.as_ref().map(StepRefusal::try_from).transpose()?,
         })
     }
 }

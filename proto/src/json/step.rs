@@ -18,7 +18,7 @@ use serde::Deserializer;
 use self::tree::{Object, Tree};
 use super::{
     read::{self, Refusal},
-    value::{Value, parse_number},
+    value::{Value, parse_number, parse_signed_amount},
 };
 use crate::{Malformed, chart::is_account_name, convert, jangbu::v1, names::Resolver};
 
@@ -50,6 +50,7 @@ const LISTED_STEP_FIELDS: &[&str] = &[
     "linked",
     "include_legs",
     "ledger_name",
+    "paid_by",
 ];
 
 /// The fields that only some kinds of steps may have, each with those kinds.
@@ -68,9 +69,20 @@ impl StepRoute {
             Self::PayOrHold => {
                 &["items", "hold", "conditions", "effective_at", "attempt", "reference", "memo", "include_legs"]
             }
-            Self::Capture | Self::Refund(_) => {
+            Self::Capture => {
                 &["items", "all", "conditions", "effective_at", "attempt", "reference", "memo", "include_legs"]
             }
+            Self::Refund(_) => &[
+                "items",
+                "all",
+                "paid_by",
+                "conditions",
+                "effective_at",
+                "attempt",
+                "reference",
+                "memo",
+                "include_legs",
+            ],
             Self::Void => &["attempt", "reference", "memo", "include_legs"],
         }
     }
@@ -159,6 +171,7 @@ fn complete(mut step: Step, fields: &Object<'_>, names: &mut Resolver<'_>) -> Re
         step.attempt = attempt;
     }
     step.effective_at = fields.optional("effective_at", |value| value.time())?;
+    step.paid_by = fields.optional("paid_by", |value| account_id(value, names))?;
     step.conditions = fields.list("conditions", |tree| read_condition(tree, names))?;
     step.linked = fields.optional("linked", |value| value.boolean())?.unwrap_or(false);
     step.include_legs = fields.optional("include_legs", |value| value.boolean())?.unwrap_or(false);
@@ -322,12 +335,10 @@ fn amount(value: &Value<'_>) -> Result<Amount, String> {
 
 /// Parses a string of decimal digits, which may follow a minus sign.
 fn signed_amount(value: &Value<'_>) -> Result<SignedAmount, String> {
-    if let Value::Text(text) = value
-        && let Some(digits) = text.strip_prefix('-')
-    {
-        return Ok(SignedAmount::new(true, Amount(parse_number(digits)?)));
+    match value {
+        Value::Text(text) if text.starts_with('-') => parse_signed_amount(text),
+        _ => amount(value).map(SignedAmount::from),
     }
-    amount(value).map(SignedAmount::from)
 }
 
 fn item_amount(value: &Value<'_>) -> Result<ItemAmount, String> {

@@ -1,11 +1,12 @@
 //! Serializes the results of steps, their refusals, and whole transactions to JSON.
 
 use jangbu_ledger::{
-    Amount, BookedStep, ItemTotal, Name, Step, StepRefusal, StepResult, StepStatus, Transaction, TransactionState,
+    AccountId, Amount, Balances, BookedStep, ItemTotal, Name, Step, StepRefusal, StepResult, StepStatus, Transaction,
+    TransactionState,
 };
 use serde::Serialize;
 
-use super::write::{TransferView, unless_empty};
+use super::write::{TransferView, difference, unless_empty};
 use crate::explain_with_name;
 
 /// The JSON form of a step's result. It repeats the step's key.
@@ -25,6 +26,9 @@ pub struct StepResultView {
     /// The legs are present only if the step had `include_legs`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub legs: Option<Vec<TransferView>>,
+    /// The balances are present only if the step had `include_legs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub balances: Option<Vec<BalanceAfterView>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<StepRefusalView>,
 }
@@ -46,7 +50,31 @@ impl StepResultView {
             state: result.state.map(TransactionState::name),
             items: result.items.iter().map(item_view).collect(),
             legs: step.include_legs.then(|| result.legs.iter().map(TransferView::from).collect()),
+            balances: step.include_legs.then(|| result.balances.iter().map(BalanceAfterView::from).collect()),
             refusal: result.refusal.as_ref().map(|refusal| StepRefusalView::new(result.status, refusal, String::new())),
+        }
+    }
+}
+
+/// The JSON form of an account's balances immediately after a step.
+#[derive(Debug, Serialize)]
+pub struct BalanceAfterView {
+    pub account_id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub account_name: String,
+    pub balance: String,
+    pub debits_pending: String,
+    pub credits_pending: String,
+}
+
+impl From<&(AccountId, Balances)> for BalanceAfterView {
+    fn from((id, balances): &(AccountId, Balances)) -> BalanceAfterView {
+        BalanceAfterView {
+            account_id: id.to_string(),
+            account_name: String::new(),
+            balance: difference(balances.credits_posted.0, balances.debits_posted.0),
+            debits_pending: balances.debits_pending.to_string(),
+            credits_pending: balances.credits_pending.to_string(),
         }
     }
 }
@@ -123,6 +151,8 @@ pub struct TransactionView {
     pub state: &'static str,
     pub items: Vec<ItemView>,
     pub steps: Vec<BookedStepView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<StepRefusalView>,
 }
 
 impl TransactionView {
@@ -143,6 +173,7 @@ impl TransactionView {
             state: transaction.state.name(),
             items: transaction.items.iter().map(item_view).collect(),
             steps: transaction.steps.iter().map(step_view).collect(),
+            refusal: transaction.refusal.as_ref().map(StepRefusalView::from),
         }
     }
 }

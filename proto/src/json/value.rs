@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt, str::FromStr};
 
+use jangbu_ledger::{Amount, SignedAmount};
 use serde::{
     Deserialize, Deserializer,
     de::{IgnoredAny, MapAccess, SeqAccess, Visitor},
@@ -156,6 +157,12 @@ pub fn parse_number<T: FromStr>(text: &str) -> Result<T, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     let number = if is_plain { text.parse().ok() } else { None };
     number.ok_or_else(|| format!("`{}` is not a whole number in decimal digits, or is too large", shortened(text)))
+}
+
+/// Parses an amount as [`parse_number`] does, but it may follow a minus sign.
+pub fn parse_signed_amount(text: &str) -> Result<SignedAmount, String> {
+    let digits = text.strip_prefix('-');
+    Ok(SignedAmount::new(digits.is_some(), Amount(parse_number(digits.unwrap_or(text))?)))
 }
 
 /// Parses an id: a decimal number, `0x` and hexadecimal digits, or a UUID with hyphens, whose 128 bits are the number.

@@ -51,13 +51,16 @@ use self::backups::Backups;
 pub const VERSION_MIN: u32 = 1;
 
 /// The newest cluster version that this binary knows.
-pub const VERSION_MAX: u32 = 3;
+pub const VERSION_MAX: u32 = 4;
 
 /// The first version with administrative entries.
 pub const VERSION_WITH_ADMIN: u32 = 2;
 
 /// The first version with declarations of ledgers, and with the ledger's rules for named accounts.
 pub const VERSION_WITH_NAMES: u32 = 3;
+
+/// The first version in which a refund can have `paid_by`, and in which a void keeps the refusal that it replaces.
+pub const VERSION_WITH_PAID_BY: u32 = 4;
 
 /// The outcome of an audit note on an action that was completed.
 pub const NOTE_DONE: &str = "done";

@@ -6,8 +6,8 @@
 //!   begins.
 
 use jangbu_ledger::{
-    Amount, BookedStep, EventNumber, ItemTotal, Leg, LegRange, LegRole, Name, Step, StepKey, StepKind, StepRecord,
-    Transaction, TransactionLookup, TransactionState, Transfer, item_amounts,
+    Amount, BookedStep, EventNumber, ItemTotal, JournalEvent, Leg, LegRange, LegRole, Name, Step, StepKey, StepKind,
+    StepRecord, StepRefusal, Transaction, TransactionLookup, TransactionState, Transfer, item_amounts,
 };
 use jangbu_raft_log::error::StoreError;
 
@@ -20,15 +20,21 @@ const REFUNDS_PER_PAGE_MAX: usize = Transaction::PAGE_LEGS_MAX + 1;
 impl StateReader {
     /// Returns the legs of each range, which this replica must have applied. Ranges that repeat share their reads.
     pub async fn step_legs(&self, ranges: Vec<LegRange>) -> Result<Vec<Vec<Transfer>>, StoreError> {
+        let legs_of = |events: Vec<JournalEvent>| events.into_iter().map(|event| event.transfer).collect();
+        Ok(self.step_events(ranges).await?.into_iter().map(legs_of).collect())
+    }
+
+    /// Returns the legs of each range as [`Self::step_legs`] does, but with the balances of their accounts.
+    pub async fn step_events(&self, ranges: Vec<LegRange>) -> Result<Vec<Vec<JournalEvent>>, StoreError> {
         let mut numbers: Vec<EventNumber> = ranges.iter().flat_map(|range| range.numbers()).collect();
         numbers.sort_unstable();
         numbers.dedup();
-        let transfers = self.transfers_at(numbers.clone()).await?;
-        let legs_of = |range: &LegRange| {
+        let events = self.events_at(numbers.clone()).await?;
+        let events_of = |range: &LegRange| {
             let first = numbers.partition_point(|number| *number < range.first);
-            transfers[first..first + usize::from(range.count)].to_vec()
+            events[first..first + usize::from(range.count)].to_vec()
         };
-        Ok(ranges.iter().map(legs_of).collect())
+        Ok(ranges.iter().map(events_of).collect())
     }
 
     /// Returns what each key has, in the order of `keys`: the place of its legs, its latest refusal, or nothing.
@@ -74,7 +80,8 @@ impl StateReader {
             Some(StepRecord::Booked(legs)) => *legs,
             Some(StepRecord::Refused(refusal)) if refusal.is_final() => {
                 let state = TransactionState::Voided;
-                let voided = Transaction { state, items: Vec::new(), steps: Vec::new(), next: None };
+                let refusal = kept_decline(records[2].as_ref());
+                let voided = Transaction { state, items: Vec::new(), steps: Vec::new(), next: None, refusal };
                 return Ok(Read { at, value: TransactionLookup::Found(voided) });
             }
             Some(StepRecord::Refused(refusal)) => {
@@ -104,7 +111,7 @@ impl StateReader {
         let mut ranges: Vec<LegRange> = before_refunds.filter(|range| range.first >= from).collect();
         let next = self.fill_with_refunds(&mut ranges, &key, &refunds.firsts).await?;
         let steps = self.step_legs(ranges).await?.into_iter().map(booked_step).collect();
-        let transaction = Transaction { state, items: item_totals(&legs, &refunds.sums), steps, next };
+        let transaction = Transaction { state, items: item_totals(&legs, &refunds.sums), steps, next, refusal: None };
         Ok(Read { at, value: TransactionLookup::Found(transaction) })
     }
 
@@ -210,6 +217,16 @@ fn booked_range(record: Option<&StepRecord>) -> Option<LegRange> {
     match record? {
         StepRecord::Booked(legs) => Some(*legs),
         StepRecord::Refused(_) => None,
+    }
+}
+
+/// Returns the refusal of a payment or hold that a void has kept under its own key. The void has made it final.
+fn kept_decline(void: Option<&StepRecord>) -> Option<StepRefusal> {
+    match void? {
+        StepRecord::Refused(kept) if kept.attempt == StepRefusal::NO_ATTEMPT => {
+            Some(StepRefusal { attempt: StepRefusal::ALL_ATTEMPTS, ..kept.clone() })
+        }
+        _ => None,
     }
 }
 

@@ -4,22 +4,27 @@
 //! first return their proportional shares to `to`. Then `to` repays the sources in reverse order. For example, a wallet
 //! is repaid before the promotional credit that was spent ahead of it.
 //!
+//! If the refund has a `paid_by` account, the splits return nothing, and that account pays `to` the whole amount instead.
+//!
 //! Invariants
-//! * Refunding an item in several parts returns the same total on each leg as refunding the same amount all at once.
+//! * Without `paid_by`, refunding an item in several parts returns the same total on each leg as refunding the same
+//!   amount all at once.
 //! * A further refund of an item never reduces the total that has been refunded on any of its legs.
-//! * Once an item is fully refunded, each of its legs has been refunded exactly its original amount.
+//! * Once an item is fully refunded, each source has been refunded exactly its original amount. So has each split,
+//!   unless a refund had `paid_by`.
 //! * The rounding rule must never change, because each refund builds on the totals that earlier refunds have stored.
 
 use alloc::vec::Vec;
 
 use super::fault::Fault;
-use super::legs::{BookedLeg, PlannedLeg, by_item};
+use super::legs::{BookedLeg, Effect, PlannedLeg, by_item};
 use crate::rules::refuse_if;
-use crate::{Amount, Books, ItemAmount, LegRole, RefundItem, Selection, StepStatus as Status};
+use crate::{AccountId, Amount, Books, ItemAmount, LegRole, RefundItem, Selection, Step, StepStatus as Status};
 
 /// Plans a refund of the payment or capture whose legs are `paid`.
 pub(super) fn plan(
     books: &Books,
+    step: &Step,
     items: &Selection<RefundItem>,
     paid: &[BookedLeg<'_>],
 ) -> Result<Vec<PlannedLeg>, Fault> {
@@ -30,11 +35,19 @@ pub(super) fn plan(
         }
     }
 
+    if let Some(paid_by) = step.paid_by {
+        let is_in_ledger = books.slot(paid_by).is_some_and(|slot| books.record_at(slot).ledger == step.ledger);
+        refuse_if!(!is_in_ledger, Fault::in_account(Status::AccountNotFound, paid_by));
+    }
+
     let mut planned = Vec::new();
     for legs in by_item(paid).rev() {
         let item = PaidItem { books, legs };
         let amount = item.amount_to_refund(items)?;
-        item.take_back_splits(amount, &mut planned);
+        match step.paid_by {
+            Some(paid_by) => item.collect_from(paid_by, amount, &mut planned),
+            None => item.take_back_splits(amount, &mut planned),
+        }
         item.repay_sources(amount, &mut planned);
     }
     // Only legs record a step, so a refund that moves nothing can't be booked.
@@ -80,22 +93,53 @@ impl PaidItem<'_> {
 
     /// Adds the legs by which the splits return their shares of a refund of `amount`.
     ///
+    /// A split returns the growth of its share of all refunds. So it never makes up for a refund that another account
+    /// has paid for.
+    fn take_back_splits(&self, amount: Amount, planned: &mut Vec<PlannedLeg>) {
+        let shares_before = self.shares_of(self.refunded());
+        let shares_after = self.shares_of(self.refunded().saturating_add(amount));
+        for (split, (before, after)) in self.legs(LegRole::Split).zip(shares_before.zip(shares_after)) {
+            let returned = after.saturating_sub(before);
+            if !returned.is_zero() {
+                planned.push(PlannedLeg::refund(split, returned));
+            }
+        }
+    }
+
+    /// Iterates over the splits' shares of refunds that add up to `refunds`.
+    ///
     /// Each split's share is computed of what the splits before it have left, so the remainders of the rounding pass
     /// on to the later splits. If each share were rounded by itself, the account `to` would have to bear the
     /// remainders even if it had kept nothing of the payment.
-    fn take_back_splits(&self, amount: Amount, planned: &mut Vec<PlannedLeg>) {
+    fn shares_of(&self, refunds: Amount) -> impl Iterator<Item = Amount> {
         let mut amount_left = self.amount();
-        let mut refunds_left = self.refunded().saturating_add(amount);
-        for split in self.legs(LegRole::Split) {
-            let returned_in_all = refunds_left.fraction(split.transfer.amount.0, amount_left.0);
+        let mut refunds_left = refunds;
+        self.legs(LegRole::Split).map(move |split| {
+            let share = refunds_left.fraction(split.transfer.amount.0, amount_left.0);
             amount_left = amount_left.saturating_sub(split.transfer.amount);
-            refunds_left = refunds_left.saturating_sub(returned_in_all);
+            refunds_left = refunds_left.saturating_sub(share);
+            share
+        })
+    }
 
-            let returned_now = returned_in_all.saturating_sub(self.books.refunded(split.number));
-            if !returned_now.is_zero() {
-                planned.push(PlannedLeg::refund(split, returned_now));
-            }
+    /// Adds the leg by which the account `paid_by` gives `to` the `amount` that `to` must repay.
+    fn collect_from(&self, paid_by: AccountId, amount: Amount, planned: &mut Vec<PlannedLeg>) {
+        // An item begins with a leg from a source to `to`.
+        let first = &self.legs[0];
+        let to = first.transfer.credit_account_id;
+        if amount.is_zero() || paid_by == to {
+            return;
         }
+        planned.push(PlannedLeg {
+            item: first.leg.item.clone(),
+            // Released clients reject an unknown role, and the legs of the sources must add up to the item's amount.
+            role: LegRole::Split,
+            effect: Effect::Move,
+            debit: paid_by,
+            credit: to,
+            amount,
+            code: first.transfer.code,
+        });
     }
 
     /// Adds the legs that repay `amount` to the sources, the last source first.

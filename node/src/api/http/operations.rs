@@ -95,6 +95,8 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
         Endpoint::GetTransaction => Box::pin(transactions::get_transaction(service, &context, parameters, path)).await,
         Endpoint::ListLedgers => Box::pin(ledgers::list_ledgers(service, &context, parameters)).await,
         Endpoint::GetNamedAccount => Box::pin(ledgers::get_named_account(service, &context, parameters, path)).await,
+        Endpoint::GetStepStatement => Box::pin(ledgers::get_statement(service, &context, parameters, path)).await,
+        Endpoint::ListAccounts => Box::pin(ledgers::list_accounts(service, &context, parameters, path)).await,
         Endpoint::OpenNamedAccount => {
             parameters.end()?;
             Box::pin(ledgers::open_named_account(service, &context, path, &body)).await
@@ -507,14 +509,15 @@ struct ChangeEvents {
 
 async fn get_change_events(service: &LedgerService, call: CallContext, mut parameters: Parameters) -> Answer {
     let consistency = parameters.consistency()?;
-    let filter = ChangeEventsFilter {
+    let (ledger, ledger_name) = parameters.ledger()?;
+    let mut filter = ChangeEventsFilter {
         start: parameters.events_start()?,
         timestamp_min: match parameters.start_time("after")? {
             0 => 0,
             after => after.saturating_add(1),
         },
         timestamp_max: parameters.end_time("until")?,
-        ledger: parameters.number("ledger")?,
+        ledger,
         limit: parameters.limit()?,
     };
     let wait = parameters.duration("wait")?.unwrap_or_default();
@@ -524,6 +527,7 @@ async fn get_change_events(service: &LedgerService, call: CallContext, mut param
         "timestamp_max" => Malformed::new("until", "must be greater than `after` and less than 2^63"),
         _ => of_parameter(invalid),
     })?;
+    filter.ledger = service.resolve_ledger(&call, "ledger", ledger, &ledger_name).await?;
     let caller = call.caller.clone();
     let (at, page) = service.get_change_events(call, consistency, filter, wait).await?;
     let mut namer = service.namer(&caller, &[]);

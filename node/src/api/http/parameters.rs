@@ -4,16 +4,16 @@ use std::{str::FromStr, time::Duration};
 
 use axum::extract::Query;
 use http::Uri;
-use jangbu_ledger::{AccountFilterFlags, EventsStart, TransferId};
+use jangbu_ledger::{AccountFilterFlags, EventsStart, SignedAmount, TransferId};
 use jangbu_proto::{
     Malformed,
+    chart::is_word,
     convert::{Consistency, STALENESS_MAX},
-    json::{format_time, parse_id, parse_number, parse_time_bound},
+    json::{format_time, parse_id, parse_number, parse_signed_amount, parse_time_bound},
 };
 use percent_encoding::percent_decode_str;
 
-/// The number of results on a page if the caller gives no `limit`.
-const LIMIT_DEFAULT: u32 = 100;
+use crate::api::LIMIT_DEFAULT;
 
 /// The most parameters in a URL, which is more than any route has. They are counted before they are parsed, because an
 /// empty parameter takes two bytes in the URL and many times that in memory.
@@ -134,6 +134,15 @@ impl Parameters {
         }
     }
 
+    /// Returns the parameter `ledger` as a number and a name, of which at most one isn't 0 or empty.
+    pub fn ledger(&mut self) -> Result<(u32, String), Malformed> {
+        Ok(self.parse("ledger", ledger_number_or_name)?.unwrap_or_default())
+    }
+
+    pub fn signed_amount(&mut self, name: &'static str) -> Result<Option<SignedAmount>, Malformed> {
+        self.parse(name, parse_signed_amount)
+    }
+
     pub fn duration(&mut self, name: &'static str) -> Result<Option<Duration>, Malformed> {
         self.parse(name, duration)
     }
@@ -214,6 +223,11 @@ impl Parameters {
     /// Returns the URL of the next page, which is this request's URL with the window starting at `timestamp`.
     pub fn next(&self, window: &Window, timestamp: u64) -> String {
         let moved = if window.reversed { "until" } else { "since" };
+        self.url_with_bound(moved, timestamp)
+    }
+
+    /// Returns this request's URL with the time parameter `moved` set to `timestamp`.
+    pub fn url_with_bound(&self, moved: &str, timestamp: u64) -> String {
         self.url_with(moved, &bound_text(timestamp))
     }
 
@@ -224,6 +238,16 @@ impl Parameters {
         let others: String = others.map(|(name, value)| format!("{name}={}&", percent_encoded(value))).collect();
         format!("{}?{others}{moved}={position}", self.path)
     }
+}
+
+/// Parses a ledger's number or its name. The other value is 0 or empty.
+pub fn ledger_number_or_name(text: &str) -> Result<(u32, String), String> {
+    if is_word(text) {
+        return Ok((0, text.to_owned()));
+    }
+    let number =
+        parse_number(text).map_err(|reason| format!("{reason}; a ledger's name must match [a-z][a-z0-9_]*"))?;
+    Ok((number, String::new()))
 }
 
 impl Window {

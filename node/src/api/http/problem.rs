@@ -12,7 +12,9 @@ use http::{
     HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
-use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, Name, Step, StepResult, StepStatus, TransactionState};
+use jangbu_ledger::{
+    CreateAccountStatus, CreateTransferStatus, Name, Step, StepKind, StepResult, StepStatus, TransactionState,
+};
 use jangbu_proto::{
     Malformed, explain_with_name,
     reason::{self, IDS_MAX},
@@ -114,12 +116,15 @@ fn explanation(status: EventStatus) -> &'static str {
 
 /// Returns a sentence that says why a step had no effect, and how to go on. `account_name` is the name of the
 /// refusal's account, or is empty.
-fn step_explanation(result: &StepResult, account_name: &str) -> String {
+fn step_explanation(step: &Step, result: &StepResult, account_name: &str) -> String {
     let Some(refusal) = &result.refusal else {
         if result.booked
             && let Some(state) = result.state
         {
             let meaning = match state {
+                TransactionState::Posted if step.kind() == StepKind::Capture => {
+                    "a tip or an extra charge needs its own transaction"
+                }
                 TransactionState::Posted => "GET the transaction to see the amounts paid and refunded",
                 TransactionState::Held => "nothing has been paid yet, so capture or void it",
                 TransactionState::Voided | TransactionState::Expired => "nothing is paid or reserved",
@@ -143,7 +148,7 @@ fn step_explanation(result: &StepResult, account_name: &str) -> String {
 }
 
 /// Explains why the group of linked steps at the start of `results` had no effect.
-fn group_explanation(results: &[StepResult], account_name: &str) -> String {
+fn group_explanation(steps: &[Step], results: &[StepResult], account_name: &str) -> String {
     let first = &results[0];
     match first.status {
         StepStatus::ExistsWithDifferentBody => {
@@ -155,7 +160,10 @@ fn group_explanation(results: &[StepResult], account_name: &str) -> String {
         }
         _ => {
             let index = first.refusal.as_ref().and_then(|refusal| refusal.step_index).unwrap_or_default();
-            format!("steps[{index}] and its linked steps: {}", step_explanation(first, account_name))
+            format!(
+                "steps[{index}] and its linked steps: {}",
+                step_explanation(&steps[usize::from(index)], first, account_name)
+            )
         }
     }
 }
@@ -218,15 +226,25 @@ impl Problem {
     }
 
     /// Returns the problem for a step that had no effect.
-    pub fn step_refused(result: &StepResult, account_name: &str) -> Self {
-        Self::of_step_status(result.status, step_explanation(result, account_name))
+    pub fn step_refused(step: &Step, result: &StepResult, account_name: &str) -> Self {
+        Self::of_step_status(result.status, step_explanation(step, result, account_name))
+    }
+
+    /// Returns the problem for a repeated hold whose funds are no longer reserved.
+    pub fn hold_ended(result: &StepResult) -> Self {
+        let detail = match result.state {
+            Some(TransactionState::Voided) => "the hold was voided, so nothing is paid or reserved",
+            Some(TransactionState::Expired) => "the hold has expired, so nothing is paid or reserved",
+            _ => "the hold was already captured, so nothing is reserved: don't charge or fulfil it again",
+        };
+        Self::new(StatusCode::CONFLICT, result.status.name(), detail.to_owned(), Done::NotByThisCall)
     }
 
     /// Returns the problem for a request in which no step had an effect. It explains the first step or group.
     pub fn all_steps_refused(steps: &[Step], results: &[StepResult], account_name: &str) -> Self {
         let explanation = match steps[0].linked {
-            true => group_explanation(results, account_name),
-            false => format!("steps[0]: {}", step_explanation(&results[0], account_name)),
+            true => group_explanation(steps, results, account_name),
+            false => format!("steps[0]: {}", step_explanation(&steps[0], &results[0], account_name)),
         };
         Self::of_step_status(results[0].status, format!("no step took effect; {explanation}"))
     }

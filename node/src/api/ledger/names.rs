@@ -37,6 +37,12 @@ impl AddNames for v1::StepRefusal {
     }
 }
 
+impl AddNames for v1::BalanceAfter {
+    fn add_names(&mut self, namer: &mut Namer<'_>) {
+        self.account_name = namer.account_name(Some(account_id(&self.account_id)));
+    }
+}
+
 impl<T: AddNames> AddNames for Option<T> {
     fn add_names(&mut self, namer: &mut Namer<'_>) {
         if let Some(message) = self {
@@ -73,6 +79,7 @@ add_names_to_fields! {
     GetStatementReply: lines;
     GetTransactionReply: transaction, refusal;
     GetTransferReply: transfer, outcome, refunds;
+    ListAccountsReply: accounts;
     LookupAccountsReply: accounts;
     LookupRefusalsReply: refusals;
     LookupTransfersReply: transfers;
@@ -81,8 +88,8 @@ add_names_to_fields! {
     QueryTransfersReply: transfers;
     Refusal: transfer, chain;
     StatementLine: transfer;
-    StepResult: legs, refusal;
-    Transaction: steps;
+    StepResult: legs, balances, refusal;
+    Transaction: steps, refusal;
 }
 
 impl AddNames for v1::GetChangeEventsReply {

@@ -24,7 +24,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_ledger::{Action, Step, StepGroup, StepKey, StepKind, StepRecord};
+use jangbu_ledger::{Action, Step, StepGroup, StepKey, StepKind, StepRecord, StepRefusal};
 use jangbu_raft_store::{StateReader, StoreError};
 
 use super::selection::{Disk, Limit, Refused, Room};
@@ -136,6 +136,8 @@ pub(crate) async fn has_stored_result(state: &StateReader, group: StepGroup<'_>)
 async fn effect_of(state: &StateReader, step: &Step) -> Result<Effect, StoreError> {
     let key = step.key();
     match state.step_records(vec![key.clone()]).await?.remove(0) {
+        // Only a void that has succeeded keeps a decline under its key.
+        Some(StepRecord::Refused(refusal)) if refusal.attempt == StepRefusal::NO_ATTEMPT => return Ok(Effect::None),
         Some(StepRecord::Refused(refusal)) if u32::from(step.attempt) > refusal.attempt => return Ok(Effect::New),
         Some(_) => return Ok(Effect::None),
         None => {}

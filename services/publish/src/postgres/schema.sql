@@ -342,7 +342,7 @@ WITH by_account AS (
         bool_or(step = 'void') AS is_voided,
         count(expiries.pending_id) > 0 AS is_expired,
         -- A sum of no legs is NULL, which `greatest` ignores.
-        greatest(sum(-change) FILTER (WHERE kind IN ('transfer', 'post')), 0) AS paid,
+        greatest(sum(-change) FILTER (WHERE kind IN ('transfer', 'post') AND step <> 'refund'), 0) AS paid,
         greatest(sum(change) FILTER (WHERE kind = 'refund'), 0) AS got_back,
         greatest(sum(-change) FILTER (WHERE kind = 'hold'), 0) AS hold_amount,
         min(booked_at) AS created_at,
@@ -577,6 +577,8 @@ WITH daily_sums AS (
     FROM transfers
     LEFT JOIN ledgers USING (ledger)
     WHERE kind IN ('transfer', 'post', 'refund') AND amount > 0
+        -- The leg by which a refund's `paid_by` account pays for it is neither a sale nor a refund.
+        AND (kind = 'refund' OR step IS DISTINCT FROM 'refund')
     GROUP BY ledger, booked_day, effective_day, code
 )
 SELECT

@@ -40,6 +40,9 @@ impl Namer<'_> {
     pub(super) fn result_view(&mut self, step: &Step, result: &StepResult) -> StepResultView {
         let mut view = StepResultView::new(step, result);
         view.legs = view.legs.map(|legs| self.with_leg_names(legs, &result.legs));
+        for (balance, (id, _)) in view.balances.iter_mut().flatten().zip(&result.balances) {
+            balance.account_name = self.account_name(Some(*id));
+        }
         view.refusal = result.refusal.as_ref().map(|refusal| self.refusal_view(result.status, refusal));
         view
     }

@@ -2,25 +2,29 @@
 //! transaction.
 //!
 //! Invariants
-//! * A 200 or 201 response to a PUT means that the step took effect exactly as requested.
+//! * A 200 or 201 response to a PUT means that the step took effect exactly as requested. For a hold, it also means
+//!   that the funds are still reserved.
 //! * The error response for a refused step includes the fields of a normal result, so its `booked` and `state` fields
 //!   show what is currently in effect.
 
 use bytes::Bytes;
 use http::StatusCode;
-use jangbu_ledger::{Name, StepResult, StepStatus, TransactionLookup};
+use jangbu_ledger::{Name, StepKind, StepResult, StepStatus, TransactionLookup, TransactionState};
 use jangbu_proto::{
     Malformed,
-    chart::is_word,
     convert::name_from_wire,
-    json::{self, StepRefusalView, StepResultView, StepRoute, TransactionView, parse_number},
+    json::{self, StepRefusalView, StepResultView, StepRoute, TransactionView},
 };
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
 use super::{Answer, ReadAtView, json_response, ok};
 use crate::{
-    api::http::{parameters::Parameters, problem::Problem, routes::Placeholders},
+    api::http::{
+        parameters::{Parameters, ledger_number_or_name},
+        problem::Problem,
+        routes::Placeholders,
+    },
     operations::StepEndpoint,
     service::{CallContext, LedgerService, Resolved},
 };
@@ -39,16 +43,9 @@ pub struct LedgerPath {
 impl LedgerPath {
     pub fn parse(placeholders: &Placeholders<'_>) -> Result<Self, Malformed> {
         let mut path = Self::default();
-        match placeholders.ledger {
-            None => return Ok(path),
-            Some(name) if is_word(name) => path.ledger_name = name.to_owned(),
-            Some(number) => {
-                let malformed = |reason: String| {
-                    Malformed::new("ledger", format!("{reason}; a ledger's name must match [a-z][a-z0-9_]*"))
-                };
-                path.ledger = parse_number(number).map_err(malformed)?;
-            }
-        }
+        let Some(ledger) = placeholders.ledger else { return Ok(path) };
+        (path.ledger, path.ledger_name) =
+            ledger_number_or_name(ledger).map_err(|reason| Malformed::new("ledger", reason))?;
         path.account_name = percent_decode_str(placeholders.name.unwrap_or_default()).decode_utf8_lossy().into_owned();
         path.transaction_id = name_in_path("transaction_id", placeholders.transaction_id.unwrap_or_default())?;
         path.refund_id = name_in_path("refund_id", placeholders.refund_id.unwrap_or_default())?;
@@ -91,10 +88,12 @@ pub(super) async fn create_step(
     let result = created.results.first().expect("one step, one result");
     let result_view = service.namer(&call.caller, &accounts).result_view(&step, result);
     let view = Created { result: result_view, log_index: created.log_index.to_string() };
+    let is_ended_hold = step.kind() == StepKind::Hold && result.state != Some(TransactionState::Held);
     Ok(match result.status {
         StepStatus::Created => json_response(StatusCode::CREATED, &view),
+        StepStatus::Exists if is_ended_hold => Problem::hold_ended(result).with(&view).into_response(),
         StepStatus::Exists => ok(&view),
-        _ => Problem::step_refused(result, refused_account_name(&view.result)).with(&view).into_response(),
+        _ => Problem::step_refused(&step, result, refused_account_name(&view.result)).with(&view).into_response(),
     })
 }
 
@@ -163,6 +162,7 @@ pub(super) async fn get_transaction(
             for (view, step) in transaction.steps.iter_mut().zip(&found.steps) {
                 view.legs = namer.with_leg_names(std::mem::take(&mut view.legs), &step.legs);
             }
+            transaction.refusal = found.refusal.as_ref().map(|refusal| namer.refusal_view(refusal.cause, refusal));
             let next = found.next.map(|cursor| parameters.url_with("cursor", &cursor.to_string()));
             return Ok(ok(&Found { transaction, next, read_at: at.into() }));
         }
