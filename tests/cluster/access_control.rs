@@ -51,6 +51,8 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "jangbu.v1.Ledger/GetAccountTransfers"
         | "jangbu.v1.Ledger/BatchGetAccountTransfers"
         | "jangbu.v1.Ledger/GetNamedAccount"
+        | "jangbu.v1.Ledger/GetStepStatement"
+        | "jangbu.v1.Ledger/ListAccounts"
         | "jangbu.v1.Ledger/GetStatement"
         | "jangbu.v1.Ledger/GetTransfer"
         | "jangbu.v1.Ledger/GetTransaction"

@@ -452,8 +452,15 @@ impl Node {
         let guard = self.replicated.lock().unwrap();
         let leg = |number| guard.books.recent_event(number).expect("all are in memory").transfer.clone();
         let StepOutcome { status, state, record, .. } = outcome;
-        let mut result =
-            StepResult { status, state, booked: false, items: Vec::new(), legs: Vec::new(), refusal: None };
+        let mut result = StepResult {
+            status,
+            state,
+            booked: false,
+            items: Vec::new(),
+            legs: Vec::new(),
+            refusal: None,
+            balances: Vec::new(),
+        };
         match record {
             Some(StepRecord::Booked(range)) => {
                 let legs: Vec<Transfer> = range.numbers().map(leg).collect();
@@ -567,6 +574,20 @@ impl Ledger for Node {
         &self,
         _: Request<v1::OpenNamedAccountRequest>,
     ) -> Result<Response<v1::OpenNamedAccountReply>, Status> {
+        Err(Status::unimplemented("the tests with real nodes use names"))
+    }
+
+    async fn get_step_statement(
+        &self,
+        _: Request<v1::GetStepStatementRequest>,
+    ) -> Result<Response<v1::GetStepStatementReply>, Status> {
+        Err(Status::unimplemented("the tests with real nodes read statements"))
+    }
+
+    async fn list_accounts(
+        &self,
+        _: Request<v1::ListAccountsRequest>,
+    ) -> Result<Response<v1::ListAccountsReply>, Status> {
         Err(Status::unimplemented("the tests with real nodes use names"))
     }
 

@@ -11,6 +11,7 @@
 
 mod error;
 mod item;
+mod lists;
 mod step;
 
 use jangbu_ledger::{
@@ -18,10 +19,12 @@ use jangbu_ledger::{
     TransactionLookup,
 };
 use jangbu_proto::jangbu::v1;
+pub use jangbu_proto::statement::{KindAmount, Line, Origin, Statement};
 
 pub use self::{
     error::Error,
     item::{AccountRef, Item, Source, Split},
+    lists::{AccountsPage, AccountsQuery, StatementQuery},
     step::{Action, Condition, Step},
 };
 use crate::{
@@ -38,9 +41,10 @@ use crate::{
 pub struct NamedLedger {
     client: Client,
     ledger: LedgerRef,
-    /// The builder that holds the options of each step, except for the conditions.
+    /// The builder that holds the options of each step, except for those that can have names.
     options: Steps,
     conditions: Vec<Condition>,
+    paid_by: Option<AccountRef>,
 }
 
 /// A ledger's name or number.
@@ -69,7 +73,13 @@ pub struct Opened {
 impl Client {
     /// Returns a handle for the ledger with this name or number. An unknown name fails the handle's first call.
     pub fn ledger(&self, ledger: impl Into<LedgerRef>) -> NamedLedger {
-        NamedLedger { client: self.clone(), ledger: ledger.into(), options: Steps::new(0), conditions: Vec::new() }
+        NamedLedger {
+            client: self.clone(),
+            ledger: ledger.into(),
+            options: Steps::new(0),
+            conditions: Vec::new(),
+            paid_by: None,
+        }
     }
 
     /// Atomically books steps that were built with [`NamedLedger::step`], like [`together`](Self::together).
@@ -132,7 +142,8 @@ impl NamedLedger {
         self.client.get_whole_transaction(&self.ledger, transaction_id).await
     }
 
-    /// Returns one page of a transaction, or its latest refusal, like [`Client::get_transaction`].
+    /// Returns one page of a transaction, or its latest refusal, like [`Client::get_transaction`]. For a voided
+    /// transaction, the name is that of the account in [`Transaction::refusal`].
     pub async fn get_page(
         &self,
         transaction_id: &str,
@@ -184,7 +195,13 @@ impl NamedLedger {
         ledger
     }
 
-    /// Returns a clone whose results include the booked [legs](StepResult::legs).
+    /// Returns a clone whose refunds are [paid by](crate::Transactions::with_paid_by) the account with this name or id.
+    pub fn with_paid_by(&self, account: impl Into<AccountRef>) -> Self {
+        Self { paid_by: Some(account.into()), ..self.clone() }
+    }
+
+    /// Returns a clone whose results include the booked [legs](StepResult::legs), and the resulting
+    /// [balances](StepResult::balances).
     pub fn with_legs(&self) -> Self {
         Self { options: self.options.with_legs(), ..self.clone() }
     }

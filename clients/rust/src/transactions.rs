@@ -12,7 +12,7 @@ mod group;
 mod steps;
 
 use jangbu_ledger::{
-    Condition, Item, Name, RefundItem, Selection, Step, StepKind, StepRefusal, StepResult, StepStatus, Text,
+    AccountId, Condition, Item, Name, RefundItem, Selection, Step, StepKind, StepRefusal, StepResult, StepStatus, Text,
     Transaction, TransactionLookup, TransactionState,
 };
 use jangbu_proto::{Malformed, explain_result, explain_with_name};
@@ -131,7 +131,7 @@ impl Client {
             cursor = page.next;
             if cursor.is_none() {
                 // A refund may be booked between two pages. Only the sums of the last page cover all the steps.
-                return Ok(Some(Transaction { state: page.state, items: page.items, steps, next: None }));
+                return Ok(Some(Transaction { steps, ..page }));
             }
         }
     }
@@ -181,7 +181,8 @@ impl Transactions {
     }
 
     /// Returns the latest stored refusal of a transaction's payment or hold. Returns `None` if there is none, or if the
-    /// transaction has since been paid, held or voided. The refusal of a group of linked steps can't be read this way.
+    /// transaction has since been paid, held or voided. After a void, the refusal is in [`Transaction::refusal`]. The
+    /// refusal of a group of linked steps can't be read this way.
     pub async fn get_refusal(&self, transaction_id: &str) -> Result<Option<StepRefusal>, ClientError> {
         let transaction_id = parse_name("transaction_id", transaction_id)?;
         match self.client.get_transaction(self.steps.ledger, &transaction_id, None).await?.value {
@@ -223,9 +224,16 @@ impl Transactions {
         Self { client: self.client.clone(), steps: self.steps.with_conditions(conditions) }
     }
 
-    /// Returns a clone whose results include the booked [legs](StepResult::legs). This requires an extra read on the
-    /// node for each step. Results always include the [amount of each item](StepResult::items), even without this
-    /// setting.
+    /// Returns a clone whose refunds are paid by this account. It pays the refunded amount to each item's `to` account,
+    /// which repays the sources, and the splits return nothing. To keep a fee at the payee's expense, specify the `to`
+    /// account itself. Other kinds of step ignore this option.
+    pub fn with_paid_by(&self, account_id: AccountId) -> Self {
+        Self { client: self.client.clone(), steps: self.steps.with_paid_by(account_id) }
+    }
+
+    /// Returns a clone whose results include the booked [legs](StepResult::legs), and the resulting
+    /// [balances](StepResult::balances). This requires an extra read on the node for each step. Results always include
+    /// the [amount of each item](StepResult::items), even without this setting.
     pub fn with_legs(&self) -> Self {
         Self { client: self.client.clone(), steps: self.steps.with_legs() }
     }

@@ -1,4 +1,4 @@
-//! The calls that list declarations, and that read and open named accounts.
+//! The calls that list declarations, that read and open named accounts, and that read a ledger's lists.
 
 use std::sync::Arc;
 
@@ -7,15 +7,16 @@ use jangbu_proto::{
     Malformed, convert,
     jangbu::v1::{self, Declaration},
     reason,
+    statement::Statement,
 };
 use tonic::{Code, Status};
 
 use super::{check_admitted, stub};
 use crate::{
-    Client, ClientError, RetryTimer,
+    Client, ClientError, Read, RetryTimer,
     attempts::{Kind, TimeLimit},
     endpoints::Endpoint,
-    named::Opened,
+    named::{AccountsPage, Opened},
     retry::Reply,
 };
 
@@ -46,6 +47,34 @@ impl Client {
         Ok(self.read("GetNamedAccount", send, decode).await?.value)
     }
 
+    pub(crate) async fn get_step_statement(
+        &self,
+        message: &v1::GetStepStatementRequest,
+    ) -> Result<Option<Statement>, ClientError> {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
+            let request = self.request(limit, v1::GetStepStatementRequest { read, ..message.clone() });
+            async move { stub(&node).get_step_statement(request).await.map_err(mark_older_node) }
+        };
+        let decode = |reply: v1::GetStepStatementReply| (reply.read_at, convert::step_statement(&reply));
+        Ok(self.read("GetStepStatement", send, decode).await?.value)
+    }
+
+    pub(crate) async fn list_accounts(
+        &self,
+        message: &v1::ListAccountsRequest,
+    ) -> Result<Read<AccountsPage>, ClientError> {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
+            let request = self.request(limit, v1::ListAccountsRequest { read, ..message.clone() });
+            async move { stub(&node).list_accounts(request).await.map_err(mark_older_node) }
+        };
+        let decode = |reply: v1::ListAccountsReply| {
+            let next_since = (reply.next_since != 0).then_some(reply.next_since);
+            let page = convert::accounts(&reply.accounts).map(|accounts| AccountsPage { accounts, next_since });
+            (reply.read_at, page)
+        };
+        self.read("ListAccounts", send, decode).await
+    }
+
     pub(crate) async fn open_named_account(&self, account: &v1::NamedAccount) -> Result<Opened, ClientError> {
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
@@ -73,7 +102,7 @@ impl Client {
     }
 }
 
-/// Gives the response of a node that doesn't have `ListLedgers` a reason, by which it can be told from other errors.
+/// Gives the response of a node that doesn't have the call a reason, by which it can be told from other errors.
 fn mark_older_node(status: Status) -> Status {
     match status.code() {
         Code::Unimplemented => reason::status(Code::Unimplemented, reason::WRONG_VERSION, "the node is too old"),

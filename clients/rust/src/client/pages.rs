@@ -7,7 +7,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use jangbu_ledger::{Account, AccountFilter, Balances, ChangeEventsFilter, EventsStart, QueryFilter, Transfer};
-use jangbu_proto::convert::ChangeEvents;
+use jangbu_proto::{convert::ChangeEvents, jangbu::v1};
 
 use super::{Client, Read};
 use crate::{ClientError, Page};
@@ -43,6 +43,15 @@ impl Client {
             let page = Page { items: accounts, scanned_to: 0 };
             let next_filter = page.next_query_filter(&filter);
             Ok((Read { at, value: page.items }, next_filter))
+        })
+    }
+
+    /// Returns all pages of [`list_accounts`](Self::list_accounts).
+    pub(crate) fn listed_account_pages(&self, message: v1::ListAccountsRequest) -> Pages<Vec<Account>> {
+        self.pages(message, |client, message| async move {
+            let Read { at, value: page } = client.list_accounts(&message).await?;
+            let next_message = page.next_since.map(|since| v1::ListAccountsRequest { since, ..message.clone() });
+            Ok((Read { at, value: page.accounts }, next_message))
         })
     }
 

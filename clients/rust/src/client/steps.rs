@@ -215,7 +215,8 @@ fn decode_lookup(reply: &v1::GetTransactionReply) -> Result<WithName<Transaction
         (None, Some(refusal)) => TransactionLookup::Refused(refusal.try_into()?),
         (None, None) => TransactionLookup::Absent,
     };
-    Ok(with_name(lookup, reply.refusal.as_ref()))
+    let refusal_before_void = reply.transaction.as_ref().and_then(|transaction| transaction.refusal.as_ref());
+    Ok(with_name(lookup, refusal_before_void.or(reply.refusal.as_ref())))
 }
 
 fn with_name<T>(value: T, refusal: Option<&v1::StepRefusal>) -> WithName<T> {
@@ -255,6 +256,7 @@ mod tests {
             items: vec![(Name::EMPTY, Amount(5))],
             legs: Vec::new(),
             refusal: None,
+            balances: Vec::new(),
         };
         let wire = v1::StepResult::from(&result);
         let steps = Steps::new(1);

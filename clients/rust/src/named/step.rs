@@ -63,6 +63,10 @@ impl Step {
             Some(v1::step::Action::Pay(pay)) => pay.items = items,
             Some(v1::step::Action::Hold(hold)) => hold.items = items,
             Some(v1::step::Action::Capture(capture)) => capture.items = items,
+            Some(v1::step::Action::Refund(refund)) => {
+                (refund.paid_by, refund.paid_by_name) =
+                    ledger.paid_by.clone().map(AccountRef::into_wire).unwrap_or_default();
+            }
             _ => {}
         }
         Ok(Step { kind, message })

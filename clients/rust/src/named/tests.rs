@@ -33,6 +33,21 @@ async fn a_step_with_only_numbers_has_the_message_of_a_numeric_step() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_refund_has_the_account_that_pays_for_it() {
+    let ledger = Cluster::start(1).await.client().ledger(1);
+    let refund = || Action::Refund { refund_id: "case-4".to_owned(), items: Selection::All };
+    let steps = Steps::new(1).with_paid_by(AccountId(3));
+    let expected = steps.refund("a", "case-4", Selection::All).unwrap();
+    assert_eq!(expected.paid_by, Some(AccountId(3)));
+    assert_eq!(steps.void("a").unwrap().paid_by, None);
+    assert_eq!(ledger.with_paid_by(AccountId(3)).step("a", refund()).unwrap(), Step::from(expected));
+
+    let message = ledger.with_paid_by("goodwill").step("a", refund()).unwrap().to_wire();
+    let Some(v1::step::Action::Refund(sent)) = message.action else { panic!("the step isn't a refund") };
+    assert_eq!((sent.paid_by, sent.paid_by_name.as_str()), (None, "goodwill"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn steps_are_batched_and_retried_and_never_linked_to_another_call() {
     let cluster = Cluster::start(2).await;
     cluster.nodes[0].script([Act::DoAndFail(unknown())]);

@@ -1,6 +1,6 @@
 //! Builds the steps of transactions, without sending them.
 
-use jangbu_ledger::{Action, Condition, Item, RefundItem, Selection, Step, Text};
+use jangbu_ledger::{AccountId, Action, Condition, Item, RefundItem, Selection, Step, Text};
 
 use super::parse_name;
 use crate::ClientError;
@@ -17,13 +17,22 @@ pub struct Steps {
     text: Text,
     conditions: Vec<Condition>,
     include_legs: bool,
+    paid_by: Option<AccountId>,
 }
 
 impl Steps {
     /// Creates a builder. By default, steps have attempt number 1, no text and no conditions, and their effective time
     /// is the time of booking.
     pub fn new(ledger: u32) -> Steps {
-        Steps { ledger, attempt: 1, effective_at: None, text: Text::NONE, conditions: Vec::new(), include_legs: false }
+        Steps {
+            ledger,
+            attempt: 1,
+            effective_at: None,
+            text: Text::NONE,
+            conditions: Vec::new(),
+            include_legs: false,
+            paid_by: None,
+        }
     }
 
     /// Builds a payment.
@@ -59,7 +68,8 @@ impl Steps {
         items: Selection<RefundItem>,
     ) -> Result<Step, ClientError> {
         let refund_id = parse_name("refund_id", refund_id)?;
-        self.build(transaction_id, Action::Refund { refund_id, items })
+        let step = self.build(transaction_id, Action::Refund { refund_id, items })?;
+        Ok(Step { paid_by: self.paid_by, ..step })
     }
 
     /// Returns a clone whose steps use this attempt number instead of 1. All steps in a group must use the same number.
@@ -86,6 +96,11 @@ impl Steps {
         steps
     }
 
+    /// Returns a clone whose refunds are [paid by](crate::Transactions::with_paid_by) this account.
+    pub fn with_paid_by(&self, account_id: AccountId) -> Self {
+        Self { paid_by: Some(account_id), ..self.clone() }
+    }
+
     /// Returns a clone whose steps request their [legs](crate::StepResult::legs), which are otherwise omitted from the
     /// result. This setting may differ between the steps in a group, and between a step and its retry.
     pub fn with_legs(&self) -> Self {
@@ -103,13 +118,14 @@ impl Steps {
             conditions: self.conditions.clone(),
             linked: false,
             include_legs: self.include_legs,
+            paid_by: None,
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{AccountId, Amount, Requirement};
+    use jangbu_ledger::{Amount, Requirement};
 
     use super::*;
 

@@ -453,7 +453,15 @@ fn legs_at(books: &Books, range: LegRange) -> Vec<Transfer> {
 /// Returns the result that a node builds from a step's outcome.
 fn step_result(books: &Books, step: &Step, outcome: StepOutcome) -> StepResult {
     let StepOutcome { status, state, record, .. } = outcome;
-    let mut result = StepResult { status, state, booked: false, items: Vec::new(), legs: Vec::new(), refusal: None };
+    let mut result = StepResult {
+        status,
+        state,
+        booked: false,
+        items: Vec::new(),
+        legs: Vec::new(),
+        refusal: None,
+        balances: Vec::new(),
+    };
     match record {
         Some(StepRecord::Booked(range)) => {
             let legs = legs_at(books, range);
@@ -476,7 +484,8 @@ fn look_up_transaction(books: &Books, key: &StepKey) -> TransactionLookup {
         Some(StepRecord::Booked(range)) => range,
         Some(StepRecord::Refused(refusal)) if refusal.is_final() => {
             let state = TransactionState::Voided;
-            return TransactionLookup::Found(Transaction { state, items: Vec::new(), steps: Vec::new(), next: None });
+            let voided = Transaction { state, items: Vec::new(), steps: Vec::new(), next: None, refusal: None };
+            return TransactionLookup::Found(voided);
         }
         Some(StepRecord::Refused(refusal)) => return TransactionLookup::Refused(refusal),
         None => return TransactionLookup::Absent,
@@ -495,7 +504,7 @@ fn look_up_transaction(books: &Books, key: &StepKey) -> TransactionLookup {
         StepKind::Pay | StepKind::Capture | StepKind::Refund => TransactionState::Posted,
     };
     let items = item_totals(books, capture.unwrap_or(opening));
-    TransactionLookup::Found(Transaction { state, items, steps, next: None })
+    TransactionLookup::Found(Transaction { state, items, steps, next: None, refusal: None })
 }
 
 fn booked_step(legs: Vec<Transfer>) -> BookedStep {
