@@ -18,8 +18,12 @@ TYPES = {
     Kind.CURSOR: "string",
 }
 
-#: The declarations that are more exact than the document: an account's limit is absent only in a change event.
+#: The declarations that are more exact than the document. An account's limit is absent only in a change event.
+#: A status is one of the known statuses, so that the compiler rejects a comparison with a misspelt status.
 EXACT_DECLARATIONS = {
+    "Created.status": "status: Status",
+    "StepRefusal.cause": "cause: Status",
+    "StepResult.status": "status: Status",
     "Account.limit": "limit: bigint",
     "ChangeEvent.debit_account": 'debitAccount: Omit<Account, "limit">',
     "ChangeEvent.credit_account": 'creditAccount: Omit<Account, "limit">',
@@ -30,6 +34,8 @@ def files(api: Api) -> dict[str, str]:
     types = [
         f"// {NOTICE}",
         "// The ledger's record types. 64-bit and 128-bit integers use bigint, because a number would lose precision.",
+        "",
+        'import type { Status } from "./schema.ts";',
     ]
     for record in api.records:
         if record.request_flags:
@@ -69,7 +75,10 @@ def schema_module(api: Api) -> list[str]:
     for enumeration in api.enumerations:
         entries = [f'{value.upper()}: "{value}"' for value in enumeration.values]
         lines += ["", *doc_comment(enumeration.description)]
-        lines += collection(f"export const {enumeration.name} = {{", entries, "};")
+        name = enumeration.name
+        lines += collection(f"export const {name} = {{", entries, "} as const;")
+        lines += ["", *doc_comment(f"A known {name.lower()}. A newer node may send others, which pass unchanged.")]
+        lines.append(f"export type {name} = (typeof {name})[keyof typeof {name}];")
     return lines
 
 

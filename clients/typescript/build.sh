@@ -2,7 +2,7 @@
 # Installs the tools of package-lock.json, and compiles src/ to dist/.
 #
 # Node.js loads dist/cjs, and bundlers load dist/esm. Each does so for both `import` and `require`, so an application
-# has one copy of the classes, and `instanceof` works.
+# usually has one copy of the library. For bundlers that load several copies, see src/brand.ts.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 

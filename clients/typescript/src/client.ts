@@ -4,35 +4,26 @@
 
 import { environment } from "#platform";
 
+import { brand } from "./brand.ts";
 import { Absent, Cluster } from "./cluster.ts";
 import { InvalidRequest, Refused } from "./errors.ts";
 import { IdGenerator } from "./ids.ts";
 import { Ledger } from "./ledger.ts";
+import { type Collection, Lists, PAGE_MAX, type Page, type Records } from "./lists.ts";
 import type {
   AccountFilter, AttemptOptions, CallOptions, Closing, EventsOptions, QueryFilter, Settings, StepResult,
 } from "./options.ts";
 import { BATCHED_EVENTS_MAX, BATCH_EVENTS_MAX, Queue } from "./queue.ts";
 import {
-  ALL, CLOSING, type EventJson, checkedTransfer, refuseUnknown, refuseUnknownFilters, toDecimal, toJson, toQuery,
-  toTime,
+  ALL, CLOSING, type EventJson, checkDuration, checkWhole, checkedTransfer, refuseUnknown, toDecimal, toJson, toTime,
 } from "./records.ts";
-import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
+import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share, isWrite } from "./request.ts";
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.ts";
 import type { Step } from "./steps.ts";
 import { Transactions, together } from "./transactions.ts";
 import type {
   Account, BalanceAt, Created, Declaration, Events, NewAccount, NewTransfer, Transfer, TransferFlag,
 } from "./types.ts";
-
-/** The type of a collection's records, by the collection's name in paths and in responses. */
-interface Records {
-  accounts: Account;
-  transfers: Transfer;
-}
-type Collection = keyof Records;
-
-/** A response with records of one collection. `next` is the path of the next page. */
-type Page<Name extends Collection> = Record<Name, Records[Name][]> & { next?: string };
 
 /** The response to a list of new records. */
 interface CreatedList {
@@ -42,10 +33,9 @@ interface CreatedList {
 
 type AccountsById = Map<bigint, Account>;
 
-// The most records of one request or response.
-const PAGE_MAX = 8189;
-// The greatest value of a setting. As milliseconds it is about 12 days; a timer of twice that would fire at once.
-const SETTING_MAX = 2 ** 30;
+const CLUSTER_ID_REQUIRED =
+  "is required for writes: set JANGBU_CLUSTER_ID, or pass the id in the client's settings. " +
+  "`jangbu cluster status` prints the id, and `jangbu dev env` sets it for a development cluster";
 const CONTROL_FLAGS: TransferFlag[] = ["freezing", "unfreezing", "setting_limit", "closing_period"];
 // Every list takes these filters. Queries and statements each have a few more.
 const COMMON_FILTERS = ["since", "until", "limit", "reversed", "code", "userData128", "userData64", "userData32"];
@@ -58,9 +48,14 @@ const TRANSFER_BATCHES: BatchKind<EventJson, CreatedList> = {
 
 /** A client for one cluster. Any call can fail with a `JangbuError`. */
 export class Client {
-  readonly #settings: { timeoutMs: number; read: string };
+  static {
+    brand(this, "Client");
+  }
+
+  readonly #settings: { timeoutMs: number; read: string; clusterId: string | undefined };
   readonly #cluster: Cluster;
   readonly #queue: Queue;
+  readonly #lists: Lists;
   readonly #ids = new IdGenerator();
   readonly #lookupBatches: BatchKind<string, AccountsById> = {
     eventsMax: BATCH_EVENTS_MAX,
@@ -83,7 +78,7 @@ export class Client {
       tokenFile,
       readToken,
       readTokenFile,
-      clusterId,
+      clusterId = variable("JANGBU_CLUSTER_ID"),
       readEndpoints = [],
       timeoutMs = 10_000,
       attemptTimeoutMs = 2_000,
@@ -104,11 +99,12 @@ export class Client {
     if (!/^[\w.]+$/.test(read)) {
       throw new InvalidRequest("read", "must be linearizable, local, or a duration such as 500ms");
     }
-    this.#settings = { timeoutMs, read };
+    this.#settings = { timeoutMs, read, clusterId };
     const tls = { ca, certificate, key, caFile, certificateFile, keyFile };
     const access = { ...tls, token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints };
     this.#cluster = new Cluster(nodes, { ...access, attemptTimeoutMs, connectionsMax, onAttempt });
     this.#queue = new Queue(this.#cluster, { attemptTimeoutMs, batching, batchesMax, connectionsMax, queueMax });
+    this.#lists = new Lists(read, (call, options) => this.#call(call, options));
   }
 
   /**
@@ -117,7 +113,6 @@ export class Client {
    * they are empty. `settings` take precedence. Not supported in browsers.
    */
   static fromEnv(settings: Settings = {}): Client {
-    const variable = (name: string) => environment[name] || undefined;
     const nodes = variable("JANGBU_HTTP_ENDPOINTS")?.match(/[^\s,]+/g);
     if (!nodes) {
       const advice = 'for a development cluster, run eval "$(jangbu dev env)"';
@@ -129,7 +124,6 @@ export class Client {
       keyFile: variable("JANGBU_KEY"),
       token: variable("JANGBU_TOKEN"),
       tokenFile: variable("JANGBU_TOKEN_FILE"),
-      clusterId: variable("JANGBU_CLUSTER_ID"),
       ...settings,
     });
   }
@@ -173,6 +167,8 @@ export class Client {
     const { timeoutMs = this.#settings.timeoutMs, signal, ...unknown } = options;
     refuseUnknown(unknown);
     checkDuration("timeoutMs", timeoutMs);
+    // Without the id, a retry could reach a restored copy of the cluster, and pay a second time.
+    if (isWrite(call) && !this.#settings.clusterId) throw new InvalidRequest("clusterId", CLUSTER_ID_REQUIRED);
     return this.#queue.call(call, timeoutMs, signal);
   }
 
@@ -314,17 +310,20 @@ export class Client {
   async *accountTransfers(id: bigint, filter?: AccountFilter, options?: CallOptions): AsyncGenerator<Transfer> {
     const belongs = (transfer: Transfer) => transfer.debitAccountId === id || transfer.creditAccountId === id;
     const path = `/v1/accounts/${toDecimal("id", id)}/transfers`;
-    yield* this.#list(path, "transfers", STATEMENT_FILTERS, filter, options, belongs);
+    const list = { path, name: "transfers" as const, knownFilters: STATEMENT_FILTERS, belongs };
+    yield* this.#lists.records(list, filter, options);
   }
 
   /** Yields the accounts that match a filter. */
   queryAccounts(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Account> {
-    return this.#list("/v1/accounts", "accounts", QUERY_FILTERS, filter, options);
+    const list = { path: "/v1/accounts", name: "accounts" as const, knownFilters: QUERY_FILTERS };
+    return this.#lists.records(list, filter, options);
   }
 
   /** Yields the transfers that match a filter. */
   queryTransfers(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Transfer> {
-    return this.#list("/v1/transfers", "transfers", QUERY_FILTERS, filter, options);
+    const list = { path: "/v1/transfers", name: "transfers" as const, knownFilters: QUERY_FILTERS };
+    return this.#lists.records(list, filter, options);
   }
 
   /**
@@ -333,24 +332,7 @@ export class Client {
    * this again with the last page's `cursor`, unless the error is `HistoryChanged`.
    */
   async *events(cursor = "0-0", options: EventsOptions = {}): AsyncGenerator<Events> {
-    const { after, ledger, waitMs = 10_000, ...callOptions } = options;
-    checkWhole({ waitMs }, 0);
-    if (!hasCursor({ cursor })) {
-      throw new InvalidRequest("cursor", 'must be a cursor from a page or an event, or "0-0"');
-    }
-    const parse = (response: unknown): Events => {
-      const page = response as Events;
-      if (![page, ...page.events].every(hasCursor)) throw new TypeError("the cursor is missing");
-      for (const event of page.events) checkHasId(event.transfer);
-      return { events: page.events, cursor: page.cursor, hasMore: page.hasMore };
-    };
-    while (true) {
-      const query = new URLSearchParams(toQuery({ cursor, after, ledger }));
-      const path = `/v1/events?${query}&wait=${waitMs}ms&read=${this.#settings.read}`;
-      const page = await this.#call({ request: { method: "GET", path, parse, waitMs } }, callOptions);
-      yield page;
-      cursor = page.cursor;
-    }
+    yield* this.#lists.events(cursor, options);
   }
 
   /** Returns the request that reads one record. */
@@ -392,47 +374,9 @@ export class Client {
     };
     return { ...request, parse };
   }
-
-  /**
-   * Yields up to `filter.limit` records of a list, and requests each page when it is needed. `name` is the field that
-   * holds a page's records. `belongs` tells whether a record can be in this list, which exposes a wrong response.
-   */
-  async *#list<Name extends Collection>(
-    path: string,
-    name: Name,
-    knownFilters: string[],
-    filter: AccountFilter | QueryFilter = {},
-    options?: CallOptions,
-    belongs: (record: Records[Name]) => boolean = () => true,
-  ): AsyncGenerator<Records[Name]> {
-    const parse = (response: unknown) => {
-      const page = response as Page<Name>;
-      if (page.next && !page.next.startsWith(`${path}?`)) {
-        throw new TypeError("the next page belongs to a different list");
-      }
-      if (!page[name].every(belongs)) throw new TypeError("the records belong to a different list");
-      for (const record of page[name]) checkHasId(record);
-      return { records: page[name], next: page.next ?? "" };
-    };
-    refuseUnknownFilters(filter, knownFilters);
-    const query = new URLSearchParams([...Object.entries(toQuery(filter)), ["read", this.#settings.read]]);
-    if (filter.limit && filter.limit > PAGE_MAX) query.set("limit", String(PAGE_MAX));
-
-    let remaining = filter.limit ?? Infinity;
-    let next = `${path}?${query}`;
-    while (next) {
-      const page = await this.#call({ request: { method: "GET", path: next, parse } }, options);
-      for (const record of page.records) {
-        if (remaining > 0) yield record;
-        remaining -= 1;
-        if (remaining <= 0) return;
-      }
-      next = page.next;
-    }
-  }
 }
 
-const hasCursor = ({ cursor }: { cursor: unknown }) => typeof cursor === "string" && cursor !== "";
+const variable = (name: string) => environment[name] || undefined;
 const succeeded = ({ status }: Created) => status === Status.CREATED || status === Status.EXISTS;
 const has = (event: EventJson, flag: TransferFlag) => event.flags?.includes(flag) ?? false;
 const resolvesHold = (event: EventJson) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer");
@@ -533,11 +477,6 @@ function checkedId<Found extends { id: bigint }>(record: Found, id: bigint): Fou
   return record;
 }
 
-/** Throws if a record of a response has no id, which shows that the response isn't a node's. */
-function checkHasId(record: { id: unknown }): void {
-  if (typeof record.id !== "bigint") throw new TypeError("the id is missing");
-}
-
 /** Converts each record of a list. An error names the element as a node does, such as `transfers[2].amount`. */
 function eventsOf(name: Collection, list: unknown, convert: (record: unknown) => EventJson): EventJson[] {
   return listOf(name, list).map((record, index) => {
@@ -558,18 +497,4 @@ function listOf(name: string, list: unknown): unknown[] {
     throw new InvalidRequest(name, `has ${list.length} elements, but the maximum is ${PAGE_MAX}`);
   }
   return Array.from<unknown>(list); // `map` would skip holes
-}
-
-function checkDuration(name: string, value: number): void {
-  if (!(Number.isFinite(value) && value > 0 && value <= SETTING_MAX)) {
-    throw new InvalidRequest(name, "must be a number greater than 0 and at most 2^30");
-  }
-}
-
-function checkWhole(values: Record<string, number>, least: number): void {
-  for (const [name, value] of Object.entries(values)) {
-    if (!(Number.isInteger(value) && value >= least && value <= SETTING_MAX)) {
-      throw new InvalidRequest(name, `must be a whole number from ${least} to 2^30`);
-    }
-  }
 }

@@ -4,7 +4,6 @@
 //     refused by the rules, malformed, forbidden ─► return the error
 //     overloaded                                 ─► the same node, after the delay that it asks for
 //     unavailable, no connection                 ─► the next node
-//     of the client's cluster, learned just now  ─► the same node, within the same attempt
 //     credential refused, and its file is newer  ─► the same node, within the same attempt
 //     of another cluster                         ─► the next node
 //     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
@@ -13,7 +12,7 @@
 //
 // Invariants
 // * A retry has the same ids and the same content, byte for byte, unless the queue has divided a mixed request.
-// * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
+// * If the client has a cluster id, every request carries it. Without one, the client sends no writes (client.ts).
 // * The doubt of an attempt is reported, whatever the later ones say.
 //
 // Not here: what doubt means for a call, and how many requests are in flight (queue.ts).
@@ -28,7 +27,7 @@ import type { ConnectionError, ConnectionPool, HttpResponse } from "./platform.t
 import { REPLICA_WAIT_MAX_MS, ReadEndpoints } from "./read-endpoints.ts";
 import { fromJson } from "./records.ts";
 import type { Outcome, Request } from "./request.ts";
-import { Reason } from "./schema.ts";
+import { Reason, type Status } from "./schema.ts";
 import { TlsSource } from "./tls.ts";
 import { TokenSource } from "./token.ts";
 import type { StepRefusal } from "./types.ts";
@@ -40,8 +39,6 @@ const PAUSE_MIN_MS = 20;
 const PAUSE_MAX_MS = 500;
 // How long a failed node is avoided, on average: about as long as a restart takes.
 const AVOIDED_FOR_MS = 5_000;
-// What a request names until the client knows its cluster. Every node refuses it, and reports its own cluster's id.
-const UNKNOWN_CLUSTER = "unknown";
 const TOO_LARGE_FOR_PROXY =
   "is too large for a proxy (HTTP 413): send smaller requests with the same ids, or raise the proxy's limit";
 
@@ -92,7 +89,6 @@ interface Problem {
   limit?: string;
   id?: string;
   transaction_id?: string;
-  cluster_id?: string;
   last_common?: string;
   retry_after_ms?: number;
   read_at?: unknown;
@@ -121,13 +117,11 @@ class Failed {
   }
 }
 
-/** A node has done nothing, because the request didn't name the node's cluster, whose id is `clusterId`. */
+/** A node has done nothing, because it belongs to a different cluster than the request names. */
 class WrongCluster {
-  readonly clusterId: string;
   readonly detail: string;
 
-  constructor(clusterId: string, detail: string) {
-    this.clusterId = clusterId;
+  constructor(detail: string) {
     this.detail = detail;
   }
 }
@@ -149,8 +143,7 @@ export class Cluster {
   readonly #tls: TlsSource;
   readonly #token: TokenSource;
   readonly #readToken: TokenSource;
-  // The cluster's id is set once: by the application, or else by the first node that reports one.
-  #clusterId: string;
+  readonly #clusterId: string | undefined;
   readonly #attemptTimeoutMs: number;
   readonly #hook: Hook | undefined;
 
@@ -159,9 +152,9 @@ export class Cluster {
     this.#attemptTimeoutMs = settings.attemptTimeoutMs;
     this.#hook = onAttempt === undefined ? undefined : new Hook(onAttempt);
     if (clusterId !== undefined && !isClusterId(clusterId)) {
-      throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
+      throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits, also in JANGBU_CLUSTER_ID");
     }
-    this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
+    this.#clusterId = clusterId;
     this.#tls = new TlsSource(settings);
     const currentTls = () => this.#tls.current();
     const resolver = new Resolver();
@@ -202,8 +195,7 @@ export class Cluster {
     const { waitMs = 0 } = payload.request;
     const sending: Sending = { payload, timeoutMs, signal, exchangeCount: 0 };
 
-    // Only a voter may tell the client its cluster.
-    const mayUseReplica = isRead(payload.request) && !waitMs && this.#clusterId !== UNKNOWN_CLUSTER;
+    const mayUseReplica = isRead(payload.request) && !waitMs;
     const replica = mayUseReplica ? this.#readEndpoints.nextNode() : undefined;
     if (replica) {
       const outcome = await this.#tryReplica(replica, sending, endsAt);
@@ -227,6 +219,7 @@ export class Cluster {
       const { error, reached, atFault } = outcome;
       if (reached) attempts += 1;
       inDoubt ||= outcome.inDoubt || Connections.mayResend;
+      if (outcome.inDoubt && error instanceof Unavailable) payload.noteDoubt(error);
       let pauseMs: number;
       if (error instanceof Overloaded) {
         // One call's repeated id can reach this limit of the tenant for the whole batch.
@@ -253,7 +246,7 @@ export class Cluster {
   async #tryReplica(node: Node, sending: Sending, endsAt: number): Promise<Outcome | undefined> {
     const sentAt = performance.now();
     const limitMs = Math.min(REPLICA_WAIT_MAX_MS, (endsAt - sentAt) / 4);
-    const outcome = await this.#exchange(node, sending, this.#clusterId, this.#readToken.current(), limitMs);
+    const outcome = await this.#exchange(node, sending, this.#readToken.current(), limitMs);
     if (isUnauthenticated(outcome)) this.#readToken.reload();
     if (sending.signal.aborted) return { error: new Unavailable("no call is waiting for the response") };
     if (outcome instanceof Failed || outcome instanceof WrongCluster) {
@@ -275,7 +268,7 @@ export class Cluster {
     return [...this.#nodes].sort(bestFirst)[0];
   }
 
-  /** Sends the request to one node: again if the client learns its cluster, or has a new credential. */
+  /** Sends the request to one node: again if the node refuses a credential that has since been replaced. */
   async #attempt(node: Node, sending: Sending, limitMs: number): Promise<Outcome | Failed> {
     const { payload, signal } = sending;
     if (node.avoidedUntil) {
@@ -284,25 +277,18 @@ export class Cluster {
     }
     const endsAt = performance.now() + limitMs;
     while (true) {
-      const sentClusterId = this.#clusterId;
       const sentToken = this.#token.current();
       const sentTls = this.#tls.current();
-      const outcome = await this.#exchange(node, sending, sentClusterId, sentToken, endsAt - performance.now());
+      const outcome = await this.#exchange(node, sending, sentToken, endsAt - performance.now());
       if (outcome instanceof WrongCluster) {
         // A browser may have sent the request before, unasked, and a proxy may have passed that one to another node.
         if (!Connections.mayResend) payload.unseal();
-        if (this.#clusterId === UNKNOWN_CLUSTER) this.#clusterId = outcome.clusterId;
-        const isJustLearned = sentClusterId === UNKNOWN_CLUSTER && outcome.clusterId === this.#clusterId;
-        if (!isJustLearned) {
-          const message = `${node.url.host}: ${outcome.detail}`;
-          payload.noteWrongCluster(message);
-          return new Failed(new Unavailable(message));
-        }
-      } else if (!isUnauthenticated(outcome)) {
-        return outcome;
-      } else if (this.#token.reload() === sentToken && this.#tls.reload() === sentTls) {
-        return outcome;
+        const message = `${node.url.host}: ${outcome.detail}`;
+        payload.noteWrongCluster(message);
+        return new Failed(new Unavailable(message));
       }
+      if (!isUnauthenticated(outcome)) return outcome;
+      if (this.#token.reload() === sentToken && this.#tls.reload() === sentTls) return outcome;
       if (signal.aborted || performance.now() >= endsAt) {
         return new Failed(new Unavailable(`${node.url.host}: deadline exceeded`), { reached: false, atFault: false });
       }
@@ -311,12 +297,12 @@ export class Cluster {
 
   /** Sends the request once, and reports that to the application's hook. */
   async #exchange(
-    node: Node, sending: Sending, clusterId: string, token: string | undefined, limitMs: number,
+    node: Node, sending: Sending, token: string | undefined, limitMs: number,
   ): Promise<Outcome | Failed | WrongCluster> {
     const { payload, timeoutMs, signal } = sending;
     const { method, path, waitMs = 0 } = payload.request;
     const requestId = Math.random().toString(36).slice(2);
-    const ownHeaders = { ...headersWith(token), "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
+    const ownHeaders = { ...headersWith(token, this.#clusterId), "jangbu-request-id": requestId };
     const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
     // The node gives up a little earlier, so that its response arrives: it knows whether anything was done.
@@ -417,19 +403,16 @@ function errorOf(
 
   // `done` is `not_by_this_call` if the ledger's rules refuse the request, and `no` if the node did nothing.
   // Any other value leaves the outcome unknown.
-  if (done === "not_by_this_call") return refusal(reason, message);
+  if (done === "not_by_this_call") return refusal(reason as Status, message);
   const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);
   if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== Reason.OUTCOME_UNKNOWN });
   if (reason === Reason.OVERLOADED) {
     return new Failed(new Overloaded(problem.retry_after_ms ?? PAUSE_MAX_MS, message), { atFault: false, limit });
   }
-  if (reason === Reason.WRONG_CLUSTER) {
-    if (!isClusterId(problem.cluster_id)) throw new TypeError("not a cluster id");
-    return new WrongCluster(problem.cluster_id, message);
-  }
+  if (reason === Reason.WRONG_CLUSTER) return new WrongCluster(message);
   if (reason === Reason.HISTORY_CHANGED) return new HistoryChanged(problem.last_common ?? "", message);
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
-  if (status === 401 || status === 403) return new NotAllowed(reason, message);
+  if (status === 401 || status === 403) return new NotAllowed(reason as Reason, message);
   if (status === 404 && problem.read_at) return new Absent(message, problem.refusal);
   return new InvalidRequest(field, message);
 }
@@ -470,7 +453,9 @@ function checkReadToken(token: string | undefined, readToken: string | undefined
   }
 }
 
-function headersWith(token: string | undefined): Record<string, string> {
-  const headers = { Accept: "application/json", "Content-Type": "application/json" };
-  return token ? { ...headers, Authorization: `Bearer ${token}` } : headers;
+function headersWith(token: string | undefined, clusterId: string | undefined): Record<string, string> {
+  const headers: Record<string, string> = { Accept: "application/json", "Content-Type": "application/json" };
+  if (token) headers.Authorization = `Bearer ${token}`;
+  if (clusterId) headers["jangbu-cluster-id"] = clusterId;
+  return headers;
 }

@@ -1,15 +1,20 @@
 // Errors of a call, divided by what the caller can do next.
 
+import { brand } from "./brand.ts";
 import type { StepResult } from "./options.ts";
-import { AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status } from "./schema.ts";
+import { AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, type Reason, Status } from "./schema.ts";
 import { isObject, stringifiable, withoutBigints } from "./stringify.ts";
 import type { Created, Transaction } from "./types.ts";
 
 // These causes name a state that a transaction never leaves, so no attempt can succeed.
-const FINAL_STATES = [Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TRANSACTION_EXPIRED];
+const FINAL_STATES: Status[] = [Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TRANSACTION_EXPIRED];
 
 /** The base class for all errors from a call. The subclasses differ in what the caller can do next. */
 export class JangbuError extends Error {
+  static {
+    brand(this, "JangbuError");
+  }
+
   // Each class spells out its name, because a minifier renames classes.
   override name = "JangbuError";
 
@@ -29,6 +34,10 @@ export class JangbuError extends Error {
 
 /** The request is malformed, and had no effect. Correct `field`; retrying won't help. */
 export class InvalidRequest extends JangbuError {
+  static {
+    brand(this, "InvalidRequest");
+  }
+
   override name = "InvalidRequest";
   readonly field: string;
 
@@ -44,10 +53,14 @@ export class InvalidRequest extends JangbuError {
  * reasons in docs/security.md, or `WRONG_CLUSTER` if a node belongs to a different cluster.
  */
 export class NotAllowed extends JangbuError {
-  override name = "NotAllowed";
-  readonly reason: string;
+  static {
+    brand(this, "NotAllowed");
+  }
 
-  constructor(reason: string, message: string) {
+  override name = "NotAllowed";
+  readonly reason: Reason;
+
+  constructor(reason: Reason, message: string) {
     super(`not allowed (${reason}): ${message}`);
     this.reason = reason;
   }
@@ -58,12 +71,16 @@ export class NotAllowed extends JangbuError {
  * docs/reference/ledger.md. If the call had steps or a list of events, `results` contains a result for each of them.
  */
 export class Refused<Result = Created> extends JangbuError {
+  static {
+    brand(this, "Refused");
+  }
+
   override name = "Refused";
-  readonly status: string;
+  readonly status: Status;
   readonly results: Result[];
 
   /** `message` replaces the text that is otherwise built from `status` and `detail`. */
-  constructor(status: string, detail: string, results: Result[] = [], message?: string) {
+  constructor(status: Status, detail: string, results: Result[] = [], message?: string) {
     super(message ?? `refused (${status}): ${detail}; ${advice(status)}`);
     this.status = status;
     this.results = stringifiable(results);
@@ -72,11 +89,15 @@ export class Refused<Result = Created> extends JangbuError {
 
 /** The ledger refused a step or a group of linked steps, and will refuse every retry of this attempt. */
 export class StepRefused extends Refused<StepResult> {
+  static {
+    brand(this, "StepRefused");
+  }
+
   override name = "StepRefused";
   /** The status of the step's result. */
-  override readonly status: string;
+  override readonly status: Status;
   /** The reason why the step was refused. With `attempt_already_refused`, this is the status of the earlier refusal. */
-  override readonly cause: string;
+  override readonly cause: Status;
   /** The name of the item that caused the refusal, if applicable. */
   readonly item?: string;
   /** The id of the account that caused the refusal, if applicable. */
@@ -98,7 +119,7 @@ export class StepRefused extends Refused<StepResult> {
   /** The position in the group of the step that caused the refusal, if any. `item` and `state` describe that step. */
   readonly stepIndex?: number;
 
-  constructor(results: StepResult[], index: number | undefined, cause: string) {
+  constructor(results: StepResult[], index: number | undefined, cause: Status) {
     const result = results[index ?? 0];
     const isGroup = results.length > 1;
     const stored = result.refusal;
@@ -126,26 +147,49 @@ export class StepRefused extends Refused<StepResult> {
  * id.
  */
 export class HoldEnded extends StepRefused {
+  static {
+    brand(this, "HoldEnded");
+  }
+
   override name = "HoldEnded";
   declare readonly state: "voided" | "expired";
 }
 
 /**
- * An earlier call already booked this step with different arguments. `result` contains what that call booked. This is
- * not a subclass of `Refused`, because reporting it as a failure could cause the customer to pay twice. Use `get` to
- * find out what was paid: the result may belong to a hold that was captured for a smaller amount.
+ * An earlier call already booked this step with different arguments, or this hold has already been captured. `result`
+ * contains what was booked. This is not a subclass of `Refused`, because reporting it as a failure could cause the
+ * customer to pay twice. Use `get` to find out what was paid: the result may belong to a hold that was captured for a
+ * smaller amount.
  */
 export class AlreadyBooked extends JangbuError {
+  static {
+    brand(this, "AlreadyBooked");
+  }
+
   override name = "AlreadyBooked";
   readonly result: StepResult;
   /** The booked result of each step in the call. `result` is the first of these results. */
   readonly results: StepResult[];
 
   constructor(results: StepResult[]) {
-    super(`already booked with a different body: ${described(results)}; don't book it again under a new id`);
+    super(alreadyBookedMessage(results));
     this.result = results[0];
     this.results = results;
   }
+}
+
+/** Returns what an earlier call has booked, and what the caller should do. */
+function alreadyBookedMessage(results: StepResult[]): string {
+  const { step, state } = results[0];
+  const isAlone = results.length === 1;
+  if (isAlone && step === "hold" && state === "posted") {
+    return `already captured: ${described(results)} reserves nothing, because the transaction has been paid; `
+      + "read the transaction to see what was paid";
+  }
+  const nextAction = isAlone && step === "capture"
+    ? "a tip or an extra charge needs its own transaction"
+    : "don't book it again under a new id";
+  return `already booked with a different body: ${described(results)}; ${nextAction}`;
 }
 
 /** Names the step at `index` for a message, or without an index the whole call. */
@@ -157,7 +201,7 @@ function described(results: StepResult[], index?: number): string {
 }
 
 /** Returns what the caller should do about a refused step. */
-function stepAdvice({ step, booked, refusal: stored }: StepResult, cause: string, isGroup: boolean): string {
+function stepAdvice({ step, booked, refusal: stored }: StepResult, cause: Status, isGroup: boolean): string {
   if (cause === Status.STEP_ALREADY_BOOKED) {
     return "another call already booked that step, so this group can never be booked: check `results`";
   }
@@ -171,15 +215,15 @@ function stepAdvice({ step, booked, refusal: stored }: StepResult, cause: string
 }
 
 /** Returns the refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
-export function refusal(status: string, detail: string): Refused {
+export function refusal(status: Status, detail: string): Refused {
   if (CONFLICTING.includes(status)) return new Refused(status, detail.split(":")[0]);
-  const advised = [Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN];
+  const advised: Status[] = [Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN];
   if (advised.includes(status)) return new Refused(status, "the ledger refused the request");
   return new Refused(status, detail.replace(`: ${status}`, ""));
 }
 
 /** Returns what the caller should do about a refusal with this status. */
-function advice(status: string): string {
+function advice(status: Status): string {
   if (AT_LIMIT.includes(status)) return "retry with the same id after an operator has freed up capacity";
   if (status === Status.ID_ALREADY_FAILED) {
     return "an earlier attempt with this id, possibly by this call, was refused and had no effect: "
@@ -207,6 +251,10 @@ function advice(status: string): string {
  * help.
  */
 export class HistoryChanged extends JangbuError {
+  static {
+    brand(this, "HistoryChanged");
+  }
+
   override name = "HistoryChanged";
   /**
    * The cursor of the last common event. Verify that you have seen this event: if an abandoned history was restored,
@@ -222,6 +270,10 @@ export class HistoryChanged extends JangbuError {
 
 /** The cluster or the client's queue is overloaded, and this call had no effect. */
 export class Overloaded extends JangbuError {
+  static {
+    brand(this, "Overloaded");
+  }
+
   override name = "Overloaded";
   readonly retryAfterMs: number;
   /** Whether the client's own queue refused the call, rather than a node. */
@@ -239,6 +291,10 @@ export class Overloaded extends JangbuError {
 
 /** No node was able to respond in time, and this call had no effect. Retry later, with the same id. */
 export class Unavailable extends JangbuError {
+  static {
+    brand(this, "Unavailable");
+  }
+
   override name = "Unavailable";
   /** The reason only, without the statement that the call had no effect. */
   readonly detail: string;
@@ -254,6 +310,10 @@ export class Unavailable extends JangbuError {
  * money twice.
  */
 export class OutcomeUnknown extends JangbuError {
+  static {
+    brand(this, "OutcomeUnknown");
+  }
+
   override name = "OutcomeUnknown";
   readonly ids: bigint[];
   /** For a step, the transaction id is set instead of `ids`. */

@@ -5,6 +5,7 @@
 
 import { hmacSha256, randomBytes } from "#platform";
 
+import { brand } from "./brand.ts";
 import { InvalidRequest } from "./errors.ts";
 import { toWhole } from "./items.ts";
 
@@ -19,6 +20,10 @@ function fromBigEndian(bytes: ArrayLike<number>): bigint {
 
 /** Generates time-ordered ids. `clock` returns milliseconds since 1970, and `randomness` returns random bytes. */
 export class IdGenerator {
+  static {
+    brand(this, "IdGenerator");
+  }
+
   readonly #clock: () => number;
   readonly #randomness: (count: number) => ArrayLike<number>;
   #last = 0n;
@@ -48,8 +53,23 @@ export class IdGenerator {
  *
  * The secret prevents other clients from predicting an id and claiming it first. It must contain at least 16 random
  * bytes and must never change. This function throws in a browser, where the secret would be public.
+ *
+ * The key must be in Unicode form NFC, because keys that look the same would otherwise lead to different accounts.
  */
 export function accountId(secret: Uint8Array, ledger: number, key: string): bigint {
+  const id = uncheckedAccountId(secret, ledger, key);
+  if (key !== key.normalize("NFC")) {
+    throw new InvalidRequest(
+      "key",
+      `isn't in Unicode form NFC: normalize new keys with key.normalize("NFC"). ` +
+        "To reach an account that was created with this key, use uncheckedAccountId",
+    );
+  }
+  return id;
+}
+
+/** Derives the same id as `accountId`, but accepts a key that isn't in form NFC. Use it only for existing accounts. */
+export function uncheckedAccountId(secret: Uint8Array, ledger: number, key: string): bigint {
   if (!(secret instanceof Uint8Array) || secret.length < SECRET_BYTES_MIN) {
     throw new InvalidRequest("secret", `must be a Uint8Array of at least ${SECRET_BYTES_MIN} bytes`);
   }

@@ -5,7 +5,7 @@ export {
   AlreadyBooked, HistoryChanged, HoldEnded, InvalidRequest, JangbuError, NotAllowed, OutcomeUnknown, Overloaded,
   Refused, StepRefused, Unavailable,
 } from "./errors.ts";
-export { IdGenerator, accountId } from "./ids.ts";
+export { IdGenerator, accountId, uncheckedAccountId } from "./ids.ts";
 export { ALL } from "./records.ts";
 export { Steps } from "./steps.ts";
 
@@ -14,5 +14,6 @@ export type * from "./types.ts";
 // Both modules have a `StepResult`. The public one extends the generated one.
 export type { StepResult } from "./options.ts";
 export type { Ledger } from "./ledger.ts";
+export type { Reason, Status } from "./schema.ts";
 export type { Step } from "./steps.ts";
 export type { Transactions } from "./transactions.ts";

@@ -4,7 +4,7 @@
 
 import { InvalidRequest } from "./errors.ts";
 import { type LedgerKey, toAccount, toKind, toLedgerName } from "./names.ts";
-import { ALL, toDecimal, toFields } from "./records.ts";
+import { ALL, toDecimal, toFields, toSignedDecimal } from "./records.ts";
 import { isObject } from "./stringify.ts";
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$/;
@@ -92,11 +92,6 @@ function toElement(path: string, element: unknown, table: Table): object {
     if (!Object.hasOwn(table, name)) throw new InvalidRequest(`${path}.${name}`, "is not a field of this request");
     return table[name](`${path}.${name}`, value);
   });
-}
-
-function toSignedDecimal(path: string, value: unknown): string {
-  if (typeof value === "bigint" && value >= -ALL && value <= ALL) return value.toString();
-  throw new InvalidRequest(path, `must be a bigint from -(2^128 - 1) to 2^128 - 1, got ${String(value)}`);
 }
 
 /** Returns the four sums of an account, without its other fields. */

@@ -2,6 +2,7 @@
 //
 // Not here: which lane gets a free slot (queue.ts).
 
+import type { Unavailable } from "./errors.ts";
 import type { Payload } from "./payload.ts";
 import type { RunInContext } from "./platform.ts";
 import type { BatchKind, Batching, Request } from "./request.ts";
@@ -148,6 +149,8 @@ export interface Call {
   flight: Flight | undefined;
   /** Whether a failed attempt may have been carried out. */
   inDoubt: boolean;
+  /** The error of the latest attempt that may have been carried out. */
+  doubtCause: Unavailable | undefined;
   /** The address and the response of a node of another cluster, if an attempt has met one. */
   wrongCluster: string | undefined;
   resolve(value: unknown): void;

@@ -29,6 +29,11 @@ export function toKind(path: string, value: unknown): string {
   return matching(path, value, WORD, "must be the name of a kind, such as top_up");
 }
 
+/** Returns the name of a kind of account. */
+export function toAccountKind(value: unknown): string {
+  return matching("kind", value, WORD, "must be the name of a kind of account, such as wallet");
+}
+
 /** Returns an account's id or name, as JSON has it. */
 export function toAccount(path: string, value: unknown): string {
   return typeof value === "string" ? toAccountName(path, value) : toDecimal(path, value);

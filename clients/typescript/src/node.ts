@@ -1,8 +1,8 @@
 // HTTP for Node.js. `fetch` can't be used there: it takes no CA and no client certificate of its own.
 
 import { AsyncResource } from "node:async_hooks";
-import { X509Certificate, createHmac, createPrivateKey } from "node:crypto";
-import { readFileSync, statSync } from "node:fs";
+import { X509Certificate, createHmac, createPrivateKey, randomFillSync } from "node:crypto";
+import { closeSync, openSync, readFileSync, readSync, statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import type { Socket } from "node:net";
@@ -13,7 +13,6 @@ import type {
 } from "./platform.ts";
 import type { Resolver } from "./resolver.ts";
 
-export { randomBytes } from "node:crypto";
 export { Resolver } from "./resolver.ts";
 
 export const environment: Partial<Record<string, string>> = process.env;
@@ -37,10 +36,47 @@ export function hmacSha256(secret: Uint8Array, message: Uint8Array): Uint8Array 
   return createHmac("sha256", secret).update(message).digest();
 }
 
+/**
+ * Returns random bytes, from the kernel if possible. The generator behind `node:crypto` keeps its state in the process,
+ * so clones of a memory snapshot would all get the same bytes from it.
+ */
+export function randomBytes(count: number): Uint8Array {
+  const bytes = new Uint8Array(count);
+  return fillFromKernel(bytes) ? bytes : randomFillSync(bytes);
+}
+
+/** Fills an array from Linux's generator. Returns false on other systems, or if the process can't read the device. */
+function fillFromKernel(bytes: Uint8Array): boolean {
+  if (process.platform !== "linux") return false;
+  let device: number | undefined;
+  try {
+    device = openSync("/dev/urandom", "r");
+    return readSync(device, bytes, 0, bytes.length, null) === bytes.length;
+  } catch {
+    return false;
+  } finally {
+    if (device !== undefined) closeSync(device);
+  }
+}
+
+// The usual causes of a failed read, by error code.
+const FILE_ERRORS: Partial<Record<string, string>> = {
+  EACCES: "permission denied",
+  ENAMETOOLONG: "the path is too long; pass the file's path, not its contents",
+  ENOENT: "no such file or directory",
+};
+
+/** Returns the text of a file. An error never contains `path`, which may be a token or a key passed by mistake. */
 export function readTextFile(path: string): string {
-  // Reading a pipe could block for ever.
-  if (!statSync(path).isFile()) throw new Error(`${path} is not a regular file`);
-  return readFileSync(path, "utf8");
+  let problem = "not a regular file";
+  try {
+    // Reading a pipe could block for ever.
+    if (statSync(path).isFile()) return readFileSync(path, "utf8");
+  } catch (error) {
+    const { code = "unknown error" } = error as { code?: string };
+    problem = FILE_ERRORS[code] ?? code;
+  }
+  throw new Error(problem);
 }
 
 const ignore = () => {};

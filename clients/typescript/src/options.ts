@@ -102,8 +102,8 @@ export interface AttemptOptions extends CallOptions {
   /** Defaults to 1. Pass the `nextAttempt` from a refusal to have the refused step or group re-evaluated. */
   attempt?: number;
   /**
-   * Whether the result includes the step's legs, which requires an extra read on the node. This option may differ
-   * between a step and its retry.
+   * Whether the result includes the step's legs and the resulting balances, which requires an extra read on the node.
+   * This option may differ between a step and its retry.
    */
   includeLegs?: boolean;
 }
@@ -131,9 +131,18 @@ export interface HoldDetails<Id = bigint> extends ConditionalDetails<Id> {
   timeout?: number;
 }
 
+export interface RefundDetails<Id = bigint> extends PostingDetails<Id> {
+  /**
+   * The account that pays for the refund. It pays each item's `to` account the refunded amount, and the splits return
+   * nothing. To keep the splits at the expense of the `to` account, specify that account.
+   */
+  paidBy?: Id;
+}
+
 export interface StepOptions extends StepDetails, AttemptOptions {}
 export interface PostingOptions<Id = bigint> extends PostingDetails<Id>, AttemptOptions {}
 export interface HoldOptions<Id = bigint> extends HoldDetails<Id>, AttemptOptions {}
+export interface RefundOptions<Id = bigint> extends RefundDetails<Id>, AttemptOptions {}
 
 /** The result of one step of a transaction. */
 export interface StepResult extends StepResultFields {
@@ -141,6 +150,8 @@ export interface StepResult extends StepResultFields {
   amounts: Record<string, bigint>;
   /** The transfers booked under the step's key. The list is empty unless the call set `includeLegs`. */
   legs: NonNullable<StepResultFields["legs"]>;
+  /** The balances of the legs' accounts immediately after the step. Like `legs`, the list requires `includeLegs`. */
+  balances: NonNullable<StepResultFields["balances"]>;
 }
 
 export interface EventsOptions extends CallOptions {
@@ -166,7 +177,7 @@ export interface Settings {
   certificateFile?: string;
   /** The path of a key file, instead of `key`. The file is reloaded like `caFile`. */
   keyFile?: string;
-  /** The cluster that the client is allowed to use. Defaults to the cluster of the first node that responds. */
+  /** The cluster that the client is allowed to use. Defaults to `JANGBU_CLUSTER_ID`. Writes require it. */
   clusterId?: string;
   /** The addresses of read replicas. Reads are sent there first, and fall back to the other nodes after any failure. */
   readEndpoints?: string | readonly string[];
@@ -258,4 +269,26 @@ export interface QueryFilter extends Omit<AccountFilter, "side" | "control" | "o
   userData128?: bigint;
   userData64?: bigint;
   userData32?: number;
+}
+
+/** The selection of `Ledger.statement`. */
+export interface StatementFilter {
+  /** The earliest time, inclusive. A bigint is interpreted as nanoseconds since 1970. */
+  since?: Date | bigint;
+  /** The latest time, inclusive, or the `nextUntil` of the previous page. */
+  until?: Date | bigint;
+  /** The maximum number of lines on the page, from 1 to 1,000. Defaults to 100. */
+  limit?: number;
+}
+
+/** The selection of `Ledger.accounts`. */
+export interface KindFilter {
+  /** The lowest `balance`, inclusive. It may be 0 or negative. */
+  minBalance?: bigint;
+  /** The highest `balance`, inclusive. It may be 0 or negative. */
+  maxBalance?: bigint;
+  /** The earliest time of creation, inclusive. A bigint is interpreted as nanoseconds since 1970. */
+  since?: Date | bigint;
+  /** The maximum number of accounts. By default, there is no limit. */
+  limit?: number;
 }

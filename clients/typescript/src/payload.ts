@@ -2,15 +2,17 @@
 //
 // A batch is sealed only when there is a connection. Until then a call can leave it, and is never sent.
 
+import type { Unavailable } from "./errors.ts";
 import type { Request } from "./request.ts";
 
 /** What a payload needs to know of a call. */
 export interface CarriedCall {
   wrongCluster: string | undefined;
+  doubtCause: Unavailable | undefined;
 }
 
 /** The part of a payload that its attempts use. */
-export type Sendable = Pick<Payload<CarriedCall>, "request" | "seal" | "unseal" | "noteWrongCluster">;
+export type Sendable = Pick<Payload<CarriedCall>, "request" | "seal" | "unseal" | "noteDoubt" | "noteWrongCluster">;
 
 export class Payload<Call extends CarriedCall> {
   /** The calls whose events are in the request, in order. */
@@ -59,6 +61,11 @@ export class Payload<Call extends CarriedCall> {
   /** Takes back the last `seal`, because the node has refused the request for its cluster id. */
   unseal(): void {
     this.#sentCount -= 1;
+  }
+
+  /** Records the error of an attempt that may have been carried out, which `OutcomeUnknown` then quotes. */
+  noteDoubt(error: Unavailable): void {
+    for (const call of this.calls) call.doubtCause = error;
   }
 
   /** Records that a node belongs to another cluster, for the error of each call that ends without a result. */

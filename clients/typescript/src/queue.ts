@@ -25,7 +25,7 @@ import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./
 import { batchingOf, type Call, CallClass, type Flight, Lane } from "./lane.ts";
 import type { Settings } from "./options.ts";
 import { Payload } from "./payload.ts";
-import { type BatchKind, type NewCall, type Outcome, type Request, SEND_ALONE } from "./request.ts";
+import { type BatchKind, type NewCall, type Outcome, type Request, SEND_ALONE, isWrite } from "./request.ts";
 import { AT_LIMIT, Reason } from "./schema.ts";
 import { stringifiable } from "./stringify.ts";
 import type { Created } from "./types.ts";
@@ -95,6 +95,7 @@ export class Queue {
         endsAt: calledAt + timeoutMs + waitMs,
         runInContext: captureContext(),
         inDoubt: false,
+        doubtCause: undefined,
         wrongCluster: undefined,
         flight: undefined,
         timer: setTimeout(() => this.#refuseIfUnsent(call), timeoutMs / 2),
@@ -341,6 +342,7 @@ export class Queue {
       const error = new Unavailable(`the client failed: ${String(cause)}`, { cause });
       for (const call of flight.calls) {
         call.inDoubt = true;
+        call.doubtCause = error;
         if (this.#calls.has(call)) this.#end(call, { error });
       }
     }
@@ -451,9 +453,13 @@ export class Queue {
 
     // A batch that was sent goes on for the other calls, and still has this call's events.
     const isWithdrawn = flight.payload?.withdraw(call);
-    if (!isWithdrawn) call.inDoubt = true;
+    const error = new Unavailable("no response within the timeout");
+    if (!isWithdrawn) {
+      call.inDoubt = true;
+      call.doubtCause ??= error;
+    }
     flight.calls.delete(call);
-    this.#end(call, { error: new Unavailable("no response within the timeout") });
+    this.#end(call, { error });
   }
 
   /** Settles a call's promise, given the last attempt's outcome and what earlier attempts may have done. */
@@ -463,7 +469,7 @@ export class Queue {
       call.reject(this.#finalError(call, error, status));
     } else if (isWriteInDoubt(call) && hasResultAtLimit(value)) {
       // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
-      call.reject(new OutcomeUnknown(call.ids, "the cluster has reached a limit"));
+      call.reject(unknownOutcome(call, call.doubtCause));
     } else {
       call.resolve(stringifiable(value));
     }
@@ -489,10 +495,11 @@ export class Queue {
     // A refusal by the ledger's rules resolves any doubt.
     if (lastError instanceof Refused) return lastError;
 
-    const error = this.#isClosed && !status ? new Unavailable("the client is closed") : lastError;
-    if (isWriteInDoubt(call)) return unknownOutcome(call, error);
+    const closed = this.#isClosed && !status ? new Unavailable("the client is closed") : undefined;
+    if (isWriteInDoubt(call)) return unknownOutcome(call, closed ?? call.doubtCause);
     if (call.signal?.aborted) return call.signal.reason;
 
+    const error = closed ?? lastError;
     if (call.wrongCluster && isUnserved(error)) return new NotAllowed(Reason.WRONG_CLUSTER, call.wrongCluster);
     return error;
   }
@@ -504,8 +511,6 @@ function classOf(call: NewCall): CallClass {
 }
 
 const queueOverloaded = (message: string) => new Overloaded(RETRY_AFTER_MS, message, { isLocal: true });
-const isWrite = ({ ids = [], request }: NewCall) =>
-  ids.length > 0 || request.isStep || request.isGroup || request.isOpening;
 const isWriteInDoubt = (call: Call) => call.inDoubt && isWrite(call);
 const isUnserved = (error: Error) => error instanceof Unavailable || error instanceof Overloaded;
 
@@ -530,16 +535,14 @@ function batchRequest(calls: Call[]): Request {
   return batchingOf(calls[0]).kind.request(events);
 }
 
-/** Returns the error of a write in doubt, whose last attempt has ended with `error`. */
-function unknownOutcome({ request, ids, signal, wrongCluster }: Call, error: Error): OutcomeUnknown {
-  // An error with a `detail` claims that nothing was done, so it must be neither the message nor the cause.
-  const detail = isUnserved(error) ? error.detail : undefined;
-  let message = detail ?? error.message;
-  let cause = detail ? error.cause : error;
-  if (signal?.aborted) {
-    message = "aborted";
-    cause = signal.reason;
-  }
-  if (wrongCluster && !message.includes(wrongCluster)) message += `; ${wrongCluster}`;
-  return new OutcomeUnknown(ids, message, { cause, transactionId: request.transactionId });
+/**
+ * Returns the error of a write in doubt. `doubtCause` is absent only in a browser, where even an attempt that a node
+ * refused is in doubt.
+ */
+function unknownOutcome({ request, ids, signal }: Call, doubtCause: Unavailable | undefined): OutcomeUnknown {
+  const { transactionId } = request;
+  if (signal?.aborted) return new OutcomeUnknown(ids, "aborted", { cause: signal.reason, transactionId });
+  // The message of `doubtCause` claims that nothing was done, so only its detail and its cause are passed on.
+  const message = doubtCause?.detail ?? "the browser may have sent the request more than once";
+  return new OutcomeUnknown(ids, message, { cause: doubtCause?.cause, transactionId });
 }

@@ -4,7 +4,7 @@
 
 import { InvalidRequest } from "./errors.ts";
 import { BIGINT_FIELDS, BITS, TEXT_BYTES_MAX, TIMESTAMP_FIELDS, TRANSFER } from "./schema.ts";
-import { isObject, resultToJson } from "./stringify.ts";
+import { isObject, isResultToJson } from "./stringify.ts";
 
 /**
  * The amount 2^128 - 1, which posts, captures or refunds the entire remaining amount, or pays as much as the sources
@@ -32,6 +32,10 @@ export interface EventJson {
 const TIMES = new Set([...TIMESTAMP_FIELDS, "after", "since", "until"]);
 // The fields and the parameters that are decimal strings in JSON.
 const WIDE = new Set([...BIGINT_FIELDS, ...TIMES, "log_index"]);
+// The parameters that are signed amounts.
+const BALANCE_BOUNDS = new Set(["min_balance", "max_balance"]);
+// The greatest value of a setting. As milliseconds it is about 12 days; a timer of twice that would fire at once.
+const SETTING_MAX = 2 ** 30;
 // This time is later than every timestamp, and RFC 3339 can still express it.
 const LATEST_MS = Date.UTC(9999, 0, 1);
 // The unit that a present-day time since 1970 probably has, by its number of digits. Nanoseconds have 19 digits.
@@ -153,6 +157,7 @@ export function toQuery(filter: unknown): Record<string, string> {
   return toFields(filter, (name, value) => {
     if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
     if (TIMES.has(name)) return toTime(name, value);
+    if (BALANCE_BOUNDS.has(name)) return toSignedDecimal(name, value);
     // In a filter, `limit` is a count of records, and not an overdraft limit.
     return WIDE.has(name) && name !== "limit" ? toDecimal(name, value) : String(value);
   });
@@ -165,7 +170,7 @@ export function toFields<Json>(record: unknown, convert: (name: string, value: u
   for (const key of keysOf(record)) {
     const name = snakeCase(key);
     const value = record[key];
-    if (value === undefined || value === resultToJson) continue;
+    if (value === undefined || isResultToJson(value)) continue;
     if (fields.has(name)) throw new InvalidRequest(name, "is specified twice, with different spellings");
     fields.set(name, convert(name, value));
   }
@@ -205,6 +210,22 @@ export function toText(name: string, value: unknown): string {
 export function refuseUnknown(options: object): void {
   const names = Object.keys(options);
   if (names.length > 0) throw new InvalidRequest(names[0], "is not an option");
+}
+
+/** Throws unless a setting or an option is a valid number of milliseconds. */
+export function checkDuration(name: string, value: number): void {
+  if (!(Number.isFinite(value) && value > 0 && value <= SETTING_MAX)) {
+    throw new InvalidRequest(name, "must be a number greater than 0 and at most 2^30");
+  }
+}
+
+/** Throws unless each setting or option is a whole number of at least `least`. */
+export function checkWhole(values: Record<string, number>, least: number): void {
+  for (const [name, value] of Object.entries(values)) {
+    if (!(Number.isInteger(value) && value >= least && value <= SETTING_MAX)) {
+      throw new InvalidRequest(name, `must be a whole number from ${least} to 2^30`);
+    }
+  }
 }
 
 /** Returns the names of an object's own and inherited properties: with the getters of its class, without methods. */
@@ -248,6 +269,12 @@ export function toDecimal(name: string, value: unknown): string {
   if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, got ${String(value)}`);
   if (value < 0n || value > ALL) throw new InvalidRequest(name, "must be from 0 to 2^128 - 1");
   return value.toString();
+}
+
+/** Returns a signed amount as a decimal string. Throws if the value is invalid. */
+export function toSignedDecimal(path: string, value: unknown): string {
+  if (typeof value === "bigint" && value >= -ALL && value <= ALL) return value.toString();
+  throw new InvalidRequest(path, `must be a bigint from -(2^128 - 1) to 2^128 - 1, got ${String(value)}`);
 }
 
 /** Converts a response, or its field `name`, to camelCase and bigint. The values of unknown fields are kept. */

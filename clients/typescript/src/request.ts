@@ -1,5 +1,7 @@
 // The types by which a call describes its request to the queue, and gets its outcome.
 
+import type { CallOptions } from "./options.ts";
+
 /** An HTTP request whose result is a `Value`. */
 export interface Request<Value = unknown> {
   method: "GET" | "PUT" | "POST";
@@ -60,4 +62,12 @@ export interface NewCall<Value = unknown, Event = unknown, Result = unknown> {
   isUrgent?: boolean;
   /** A call without this property is always sent alone. */
   batching?: Batching<Value, Event, Result>;
+}
+
+/** Queues a call in the client, and refuses options that it doesn't know. */
+export type Submit = <Value>(call: NewCall<Value>, options?: CallOptions) => Promise<Value>;
+
+/** Returns whether a call can change the ledger. */
+export function isWrite({ ids = [], request }: Pick<NewCall, "ids" | "request">): boolean {
+  return ids.length > 0 || Boolean(request.isStep || request.isGroup || request.isOpening);
 }

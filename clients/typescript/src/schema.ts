@@ -221,7 +221,10 @@ export const Reason = {
   WRONG_VERSION: "WRONG_VERSION",
   REFUSED: "REFUSED",
   INTERNAL: "INTERNAL",
-};
+} as const;
+
+/** A known reason. A newer node may send others, which pass unchanged. */
+export type Reason = (typeof Reason)[keyof typeof Reason];
 
 /** The result statuses for accounts, transfers and steps. */
 export const Status = {
@@ -344,4 +347,7 @@ export const Status = {
   TRANSACTION_POSTED: "transaction_posted",
   TRANSACTION_VOIDED: "transaction_voided",
   TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS: "transfer_must_have_the_same_ledger_as_accounts",
-};
+} as const;
+
+/** A known status. A newer node may send others, which pass unchanged. */
+export type Status = (typeof Status)[keyof typeof Status];

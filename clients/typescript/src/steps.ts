@@ -2,10 +2,13 @@
 //
 // Not here: the requests and their outcomes (transactions.ts).
 
+import { brand } from "./brand.ts";
 import { InvalidRequest } from "./errors.ts";
 import { type ItemJson, toConditions, toItems, toLedgerKey, toName, toWhole } from "./items.ts";
-import type { LedgerKey } from "./names.ts";
-import type { HoldDetails, IdOrName, NamedItem, PostingDetails, StepDetails, StepResult } from "./options.ts";
+import { type LedgerKey, toAccount } from "./names.ts";
+import type {
+  HoldDetails, IdOrName, NamedItem, PostingDetails, RefundDetails, StepDetails, StepResult,
+} from "./options.ts";
 import { ALL, refuseUnknown, toText, toTime } from "./records.ts";
 import { isObject } from "./stringify.ts";
 
@@ -23,6 +26,7 @@ interface StepBody {
   items?: ItemJson[];
   all?: boolean;
   hold?: { timeout?: number };
+  paid_by?: string;
   conditions?: object[];
   effective_at?: string;
   reference?: string;
@@ -31,6 +35,10 @@ interface StepBody {
 
 /** A step that has been validated but not yet sent. Build it with `Steps`. Its fields are internal to the library. */
 export class Step {
+  static {
+    brand(this, "Step");
+  }
+
   readonly key: StepKey;
   /** The part of the URL after the transaction's path, used if the step is sent on its own. */
   readonly route: string;
@@ -61,6 +69,10 @@ export class Step {
  * `Transactions`, except `attempt`, `includeLegs`, `timeoutMs` and `signal`, which apply to the whole group.
  */
 export class Steps {
+  static {
+    brand(this, "Steps");
+  }
+
   /** The ledger's number. It is 0 if the ledger was given by its name. */
   readonly ledger: number;
   readonly #ledger: LedgerKey;
@@ -93,11 +105,13 @@ export class Steps {
 
   refund(
     transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL,
-    details?: PostingDetails<IdOrName>,
+    details: RefundDetails<IdOrName> = {},
   ): Step {
+    const { paidBy, ...others } = checkedOptions(details);
     const key = { ...this.#key(transactionId, "refund"), refund_id: toName("refund_id", refundId) };
-    const selection = amounts === ALL ? { all: true } : { items: toRefundItems(amounts) };
-    return new Step(key, `/refunds/${refundId}`, selection, details);
+    const fields: StepBody = amounts === ALL ? { all: true } : { items: toRefundItems(amounts) };
+    if (paidBy !== undefined) fields.paid_by = toAccount("paid_by", paidBy);
+    return new Step(key, `/refunds/${refundId}`, fields, others);
   }
 
   #key(transactionId: string, step: StepKind): StepKey {

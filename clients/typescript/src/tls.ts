@@ -51,7 +51,7 @@ export class TlsSource {
       } catch (error) {
         throw new InvalidRequest(`${name}File`, `failed to read the file: ${(error as Error).message}`);
       }
-      if (!read[name]) throw new InvalidRequest(`${name}File`, `${file} is empty`);
+      if (!read[name]) throw new InvalidRequest(`${name}File`, "the file is empty");
     }
     if (NAMES.every((name) => read[name] === this.#credentials[name])) return;
     try {

@@ -51,7 +51,7 @@ export class TokenSource {
     } catch (error) {
       throw new InvalidRequest(this.setting, `failed to read the file: ${(error as Error).message}`);
     }
-    if (!TOKEN.test(token)) throw new InvalidRequest(this.setting, `${file} doesn't contain a token`);
+    if (!TOKEN.test(token)) throw new InvalidRequest(this.setting, "the file doesn't contain a token");
     return token;
   }
 }

@@ -10,18 +10,15 @@ import { AlreadyBooked, HoldEnded, InvalidRequest, NotAllowed, StepRefused } fro
 import { type ItemJson, toLedgerKey, toName, toWhole } from "./items.ts";
 import { type LedgerKey, isInLedger, ledgerPath } from "./names.ts";
 import type {
-  AttemptOptions, CallOptions, HoldOptions, IdOrName, NamedItem, PostingOptions, StepOptions, StepResult,
+  AttemptOptions, CallOptions, HoldOptions, IdOrName, NamedItem, PostingOptions, RefundOptions, StepOptions, StepResult,
 } from "./options.ts";
 import { BATCHED_EVENTS_MAX } from "./queue.ts";
 import type { ALL } from "./records.ts";
-import { type BatchKind, type Batching, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
-import { AT_LIMIT, Status } from "./schema.ts";
+import { type BatchKind, type Batching, type Request, SEND_ALONE, type Share, type Submit } from "./request.ts";
+import { AT_LIMIT, type Reason, Status } from "./schema.ts";
 import { Step, type StepKey, Steps, checkedOptions } from "./steps.ts";
 import { stringifiable } from "./stringify.ts";
 import type { BookedStep, StepRefusal, Transaction } from "./types.ts";
-
-/** Queues a call in the client, and refuses options that it doesn't know. */
-export type Submit = <Value>(call: NewCall<Value>, options?: CallOptions) => Promise<Value>;
 
 /** The fields that every step of a call gets from the call's options. */
 interface CallFields {
@@ -46,9 +43,12 @@ interface TransactionPage extends Transaction {
 // The most steps that a node takes in one request.
 const STEPS_MAX = 127;
 // In these states, a hold reserves nothing any more. Each has the status that a capture would get.
-const ENDED = new Map([["voided", Status.TRANSACTION_VOIDED], ["expired", Status.TRANSACTION_EXPIRED]]);
+const ENDED = new Map<string, Status>([
+  ["voided", Status.TRANSACTION_VOIDED],
+  ["expired", Status.TRANSACTION_EXPIRED],
+]);
 // With these statuses, all steps of a group have legs.
-const BOOKED = [Status.CREATED, Status.EXISTS, Status.EXISTS_WITH_DIFFERENT_BODY];
+const BOOKED: Status[] = [Status.CREATED, Status.EXISTS, Status.EXISTS_WITH_DIFFERENT_BODY];
 
 // Steps wait with the steps that a node treats alike.
 // A node admits a request first if it has only voids, and captures without sources.
@@ -83,11 +83,17 @@ export class Transactions {
     return this.#put((details) => this.#steps.pay(transactionId, items, details), options);
   }
 
-  /** Reserves the funds for the items. Fails with `HoldEnded` if the transaction has been voided or has expired. */
+  /**
+   * Reserves the funds for the items, and succeeds only if they are still reserved. Fails with `HoldEnded` if the
+   * transaction has been voided or has expired, and with `AlreadyBooked` if it has been captured.
+   */
   async hold(
     transactionId: string, items: readonly NamedItem[], options: HoldOptions<IdOrName> = {},
   ): Promise<StepResult> {
-    return this.#put((details) => this.#steps.hold(transactionId, items, details), options);
+    const result = await this.#put((details) => this.#steps.hold(transactionId, items, details), options);
+    // The ledger reports `exists` for a captured hold too, and the caller would deliver the goods a second time.
+    if (result.state !== "held") throw new AlreadyBooked([result]);
+    return result;
   }
 
   /** Posts a hold. `items` is `ALL`, or lists every held item with its final amount, plus any new items. */
@@ -109,7 +115,7 @@ export class Transactions {
    */
   async refund(
     transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL,
-    options?: PostingOptions<IdOrName>,
+    options?: RefundOptions<IdOrName>,
   ): Promise<StepResult> {
     return this.#put((details) => this.#steps.refund(transactionId, refundId, amounts, details), options);
   }
@@ -232,7 +238,9 @@ function isOneDecision(results: StepResult[]): boolean {
 /** Throws the error of a lone step or of a group, unless the caller can proceed as it has planned. */
 function checkOutcome(results: StepResult[]): void {
   const { status, refusal } = results[0];
-  if (AT_LIMIT.includes(status)) throw new NotAllowed(status.toUpperCase(), "the cluster has reached a limit");
+  if (AT_LIMIT.includes(status)) {
+    throw new NotAllowed(status.toUpperCase() as Reason, "the cluster has reached a limit");
+  }
   if (status === Status.STEP_ALREADY_BOOKED) {
     const bookedIndex = results.findIndex(({ booked }) => booked);
     throw new StepRefused(results, Math.max(0, bookedIndex), status);
@@ -266,14 +274,14 @@ function indexAtFault(results: StepResult[]): number | undefined {
 /** Returns a step's result with its `amounts`. Throws unless it is the result of the step that was sent. */
 function checkedResult(result: unknown, sent: SentStep): StepResult {
   const { ledger, transactionId, step, refundId, status, booked, state, items, refusal } = result as StepResult;
-  const { legs = [] } = result as Partial<StepResult>;
+  const { legs = [], balances = [] } = result as Partial<StepResult>;
   const isOwnTransaction = isInLedger(result as StepResult, sent) && transactionId === sent.transaction_id;
   const isOwnStep = isOwnTransaction && step === sent.step && refundId === sent.refund_id;
   if (!isOwnStep) throw new TypeError("the result belongs to a different step");
   if (typeof status !== "string" || typeof booked !== "boolean") throw new TypeError("the result is incomplete");
   if (sent.include_legs && booked && legs.length === 0) throw new TypeError("the result has no legs");
   const amounts = Object.fromEntries(items.map(({ name, amount }) => [name, amount]));
-  return { ledger, transactionId, step, refundId, status, booked, state, items, amounts, legs, refusal };
+  return { ledger, transactionId, step, refundId, status, booked, state, items, amounts, legs, balances, refusal };
 }
 
 function newStepBatches({ rank }: { rank?: number } = {}): StepBatches {

@@ -1,6 +1,8 @@
 // Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
 // The ledger's record types. 64-bit and 128-bit integers use bigint, because a number would lose precision.
 
+import type { Status } from "./schema.ts";
+
 /** The flags that a request can set in a new `Account`. */
 export type AccountFlag =
   | "linked"
@@ -322,7 +324,7 @@ export interface Created {
   /**
    * `created` and `exists` mean that the record is in the ledger. Any other status is the reason why it was refused.
    */
-  status: string;
+  status: Status;
   /** When the record was created or refused, in nanoseconds since 1970. */
   timestamp: bigint;
   /**
@@ -342,7 +344,7 @@ export interface ItemAmount {
 /** The stored refusal of an attempt. Neither this attempt nor any lower one will ever be booked. */
 export interface StepRefusal {
   /** The status with which the attempt was refused. */
-  cause: string;
+  cause: Status;
   /** The refusal in one English sentence, for logs and support staff. Its wording may change, so don't parse it. */
   message: string;
   /** The time of the refusal. */
@@ -397,7 +399,7 @@ export interface StepResult {
   /** The application's id for the refund, which is unique within the transaction. It is used only in a refund. */
   refundId?: string;
   /** `created` and `exists` mean that the step took effect as requested. See `StepStatus` for the other statuses. */
-  status: string;
+  status: Status;
   /**
    * Whether any legs are booked under the step's key. They may belong to a hold: money has moved only if `state` is
    * posted.

@@ -4,16 +4,20 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { test } from "node:test";
+import { inspect } from "node:util";
 
 import { refusal } from "#internal/errors";
 import { ALL, AlreadyBooked, Client, OutcomeUnknown, Refused, StepRefused, Steps } from "jangbu";
 import { Queue } from "#internal/queue";
 import { toJson } from "#internal/records";
 
-import { payment } from "./fake-node.js";
+import { clusterId, payment } from "./fake-node.js";
 
 const logged = (value) => JSON.parse(JSON.stringify(value));
 
@@ -21,7 +25,7 @@ const logged = (value) => JSON.parse(JSON.stringify(value));
 async function start(t, settings) {
   const node = createServer().listen(0, "127.0.0.1");
   await once(node, "listening");
-  const client = new Client(`http://127.0.0.1:${node.address().port}`, settings);
+  const client = new Client(`http://127.0.0.1:${node.address().port}`, { clusterId, ...settings });
   t.after(() => (client.close(), node.close()));
   const next = async () => {
     const [request, response] = await once(node, "request");
@@ -34,7 +38,8 @@ async function start(t, settings) {
       response.writeHead(429, { "Content-Type": "application/problem+json" });
       respond({ reason: "OVERLOADED", done: "no", ...problem });
     };
-    return { body, ids: results?.map(({ id }) => id), create, respond, overload };
+    const { url, headers } = request;
+    return { url, headers, body, ids: results?.map(({ id }) => id), create, respond, overload };
   };
   return { client, next };
 }
@@ -172,6 +177,62 @@ test("a token file must have a token at the start", () => {
   }
 });
 
+test("an error about a credential file doesn't repeat the setting, which may be a secret", (t) => {
+  const directory = mkdtempSync(join(tmpdir(), "s3cret-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const empty = join(directory, "empty");
+  writeFileSync(empty, "");
+  const pem = `-----BEGIN PRIVATE KEY-----\n${"s3cret".repeat(99)}\n-----END PRIVATE KEY-----\n`;
+  for (const field of ["tokenFile", "readTokenFile", "caFile", "certificateFile", "keyFile"]) {
+    for (const value of ["s3cret", "s3cret\0", pem, Buffer.from(pem), directory, empty]) {
+      const isSafe = (error) => error.field === field && !inspect(error).includes("s3cret");
+      assert.throws(() => new Client("a:1", { [field]: value }), isSafe);
+    }
+  }
+  assert.throws(() => new Client("a:1", { keyFile: "missing" }), { message: /keyFile: .* no such file/ });
+});
+
+test("the cluster id comes from the settings, or else from the environment", async (t) => {
+  t.after(() => delete process.env.JANGBU_CLUSTER_ID);
+  process.env.JANGBU_CLUSTER_ID = "b2".repeat(16);
+  for (const [setting, expected] of [[clusterId, clusterId], [undefined, "b2".repeat(16)]]) {
+    const { client, next } = await start(t, { clusterId: setting });
+    const call = client.createTransfer(payment(1n));
+    const { headers, create } = await next();
+    create();
+    await call;
+    assert.equal(headers["jangbu-cluster-id"], expected);
+  }
+
+  process.env.JANGBU_CLUSTER_ID = "";
+  const { client } = await start(t, { clusterId: undefined });
+  await assert.rejects(client.ledger("eur").open("bank"), { name: "InvalidRequest", field: "clusterId" });
+});
+
+test("a statement and a list of accounts send their filters, of which 0 is a bound", async (t) => {
+  const { client, next } = await start(t);
+  const eur = client.ledger("eur");
+  const statement = eur.statement("wallet:alice", { until: 1798306037430976069n, limit: 2 });
+  const page = await next();
+  page.respond({ lines: [{ amount: "-5", balance_after: "7" }], next_until: "1798306037430976001", next: "/" });
+  assert.match(page.url, /^\/v1\/ledgers\/eur\/accounts\/wallet:alice\/statement\?until=1798306037430976069&limit=2&/);
+  assert.deepEqual(await statement, { lines: [{ amount: -5n, balanceAfter: 7n }], nextUntil: 1798306037430976001n });
+
+  const accounts = Array.fromAsync(eur.accounts("wallet", { minBalance: -5n, maxBalance: 0n }));
+  const first = await next();
+  first.respond({ accounts: [], next: "/v1/ledgers/eur/accounts?kind=wallet&since=9" });
+  (await next()).respond({ accounts: [{ id: "7", ledger_name: "eur" }] });
+  assert.match(first.url, /^\/v1\/ledgers\/eur\/accounts\?kind=wallet&min_balance=-5&max_balance=0&/);
+  assert.deepEqual(await accounts, [{ id: 7n, ledgerName: "eur" }]);
+});
+
+test("a status that a newer node has added passes unchanged", async (t) => {
+  const { client, next } = await start(t);
+  const call = client.transactions(700).void("a");
+  (await next()).respond({ ledger: 700, transaction_id: "a", step: "void", status: "new", booked: false, items: [] });
+  await assert.rejects(call, { name: "StepRefused", cause: "new" });
+});
+
 test("read endpoints need two different tokens, or none", () => {
   for (const tokens of [{ token: "w" }, { token: "w", readToken: "w" }, { readToken: "r" }]) {
     assert.throws(() => new Client("a:1", { readEndpoints: "b:1", ...tokens }), { field: "readToken" });
@@ -182,7 +243,7 @@ test("an aborted write that was sent is in doubt; anything else ends with the si
   let abort;
   const silent = createServer(() => abort.abort("shutting down")).listen(0, "127.0.0.1");
   await new Promise((resolve) => silent.on("listening", resolve));
-  const client = new Client(`http://127.0.0.1:${silent.address().port}`);
+  const client = new Client(`http://127.0.0.1:${silent.address().port}`, { clusterId });
   t.after(() => (client.close(), silent.close()));
   const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 };
 
@@ -208,7 +269,7 @@ test("a time limit that is not a number would never end a call", () => {
 });
 
 test("nothing of a request is dropped: a hold must not become a payment", async () => {
-  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const client = new Client("127.0.0.1:1", { clusterId, timeoutMs: 50 });
   const transfer = { id: 7n, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 };
   const refused = (field, ...call) => assert.rejects(client.createTransfer(...call), { name: "InvalidRequest", field });
   await refused("pending", { ...transfer, pending: true });
@@ -229,7 +290,7 @@ test("nothing of a request is dropped: a hold must not become a payment", async 
 });
 
 test("what a node would refuse is refused before it can join a batch", async () => {
-  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const client = new Client("127.0.0.1:1", { clusterId, timeoutMs: 50 });
   const refused = (field, call) => assert.rejects(call, { name: "InvalidRequest", field });
   for (const [field, fields] of [
     ["memo", { memo: "\u202e" }], ["flags", { flags: ["history"] }], ["flags", { flags: Array(1) }],
@@ -249,7 +310,7 @@ test("a response that switches protocols ends the attempt", { timeout: 5_000 }, 
   const upgrade = "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n";
   const node = createServer(({ socket }) => socket.write(upgrade)).listen(0, "127.0.0.1");
   await once(node, "listening");
-  const client = new Client(`http://127.0.0.1:${node.address().port}`, { attemptTimeoutMs: 10_000 });
+  const client = new Client(`http://127.0.0.1:${node.address().port}`, { clusterId, attemptTimeoutMs: 10_000 });
   t.after(() => (client.close(), node.close()));
   await assert.rejects(client.createTransfer(payment(1n)), OutcomeUnknown);
 });
@@ -262,7 +323,7 @@ test("an exception while sending ends the call, not the process", async () => {
 });
 
 test("a read checks its arguments as a write does", async () => {
-  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const client = new Client("127.0.0.1:1", { clusterId, timeoutMs: 50 });
   const refused = (field, call) => assert.rejects(call, { name: "InvalidRequest", field });
   for (const id of [2 ** 53, "1/../3", -1n, 2n ** 128n]) {
     await refused("id", client.getAccount(id));
@@ -329,8 +390,9 @@ test("a number in a string, a UUID, undefined or a path is not a name", async (t
 });
 
 test("an unknown filter or option is refused by name, before anything is sent", async () => {
-  const client = new Client("127.0.0.1:1", { timeoutMs: 50 });
+  const client = new Client("127.0.0.1:1", { clusterId, timeoutMs: 50 });
   const orders = client.transactions(700);
+  const eur = client.ledger("eur");
   const items = [{ amount: 5n }];
   for (const [message, call] of [
     [/timeoutMs: .* options/, () => client.queryTransfers({ reference: "A-17", timeoutMs: 5 }).next()],
@@ -343,6 +405,12 @@ test("an unknown filter or option is refused by name, before anything is sent", 
     [/effectiveAt: /, () => orders.hold("a", items, { effectiveAt: new Date() })],
     [/effectiveAt: /, () => orders.void("a", { effectiveAt: new Date() })],
     [/conditions: /, () => orders.void("a", { conditions: [{ accountId: 1n, maxDebits: 5n }] })],
+    [/paidBy: is not an option/, () => orders.pay("a", items, { paidBy: 1n })],
+    [/paid_by: /, () => orders.refund("a", "b", ALL, { paidBy: null })],
+    [/nextUntil: is not a filter/, () => eur.statement("bank", { nextUntil: 5n })],
+    [/min_balance: must be a bigint/, () => eur.accounts("wallet", { minBalance: 5 }).next()],
+    [/kind: /, () => eur.accounts(undefined).next()],
+    [/ledger: is not an option/, () => eur.events("0-0", { ledger: 700 }).next()],
     [/timeoutMs: .* `together`/, async () => new Steps(700).pay("a", items, { timeoutMs: 5 })],
   ]) {
     await assert.rejects(call, { name: "InvalidRequest", message });

@@ -4,6 +4,9 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 
+/** A client needs a cluster id to write. The stand-in ignores it. */
+export const clusterId = "a1".repeat(16);
+
 export const payment = (id) => ({ id, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 });
 
 /**

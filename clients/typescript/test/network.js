@@ -13,7 +13,7 @@ import { fileURLToPath } from "node:url";
 
 import { Client } from "jangbu";
 
-import { payment, startNode } from "./fake-node.js";
+import { clusterId, payment, startNode } from "./fake-node.js";
 
 const SILENT_HOST = "127.0.0.2";
 
@@ -25,7 +25,7 @@ async function startWithTls(t, intercept) {
   execFileSync("openssl", command.split(" "), { cwd: directory, stdio: "pipe" });
   const [key, cert] = ["key", "cert"].map((name) => readFileSync(`${directory}/${name}`));
   const { port, requests } = await startNode(t, intercept, https.createServer({ key, cert }));
-  const client = new Client(`localhost:${port}`, { ca: cert, attemptTimeoutMs: 10_000 });
+  const client = new Client(`localhost:${port}`, { clusterId, ca: cert, attemptTimeoutMs: 10_000 });
   t.after(() => client.close());
   return { port, requests, client };
 }
@@ -88,7 +88,7 @@ async function startWithManualDns(t, names) {
   t.mock.method(dns, "lookup", (name, options, done) => {
     lookups.push({ name, fail: done, succeed: (address) => done(null, [{ address, family: 4 }]) });
   });
-  const client = new Client(names.map((name) => `http://${name}:${port}`));
+  const client = new Client(names.map((name) => `http://${name}:${port}`), { clusterId });
   t.after(() => client.close());
   return { client, lookups };
 }
@@ -113,7 +113,8 @@ test("with nock loaded, calls reach nodes and mocks, and a write that was cut is
   const { default: nock } = await import("nock");
   t.after(() => nock.restore());
   nock("https://127.0.0.3:7403").put("/v1/transfers/7").query(true).reply(200, { id: "7", status: "exists" });
-  assert.equal((await new Client("127.0.0.3:7403").createTransfer(payment(7n))).status, "exists");
+  const client = new Client("127.0.0.3:7403", { clusterId });
+  assert.equal((await client.createTransfer(payment(7n))).status, "exists");
 
   const { client, requests } = await startWithTls(t, ([id], response) => id === "9" && response.destroy());
   for (const id of [7n, 8n]) assert.equal((await client.createTransfer(payment(id))).status, "created");

@@ -12,7 +12,7 @@ import { HttpInstrumentation } from "@opentelemetry/instrumentation-http";
 import { TracerProvider } from "@opentelemetry/sdk-trace";
 import { Client } from "jangbu";
 
-import { payment, startNode } from "./fake-node.js";
+import { clusterId, payment, startNode } from "./fake-node.js";
 
 trace.setGlobalTracerProvider(new TracerProvider());
 context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
@@ -45,7 +45,7 @@ async function tracedRequests(t, settings, intercept) {
   const traces = new Map();
   const client = inNewTrace(() => {
     traces.set("constructor", activeTrace());
-    return new Client(url, { ...PATIENT, ...settings, onAttempt });
+    return new Client(url, { clusterId, ...PATIENT, ...settings, onAttempt });
   });
   const pay = (id) => {
     traces.set(`${id}`, activeTrace());
@@ -97,7 +97,7 @@ test("the hook sees an attempt, and its status", async (t) => {
   const { url } = await startNode(t);
   const seen = [];
   const onAttempt = (attempt) => (end) => seen.push(attempt, end);
-  await new Client(url, { ...PATIENT, onAttempt }).createTransfer(payment(7n));
+  await new Client(url, { clusterId, ...PATIENT, onAttempt }).createTransfer(payment(7n));
   assert.deepEqual(seen, [{ url, method: "PUT", path: "/v1/transfers/7", number: 1, headers: {} }, { status: 200 }]);
 });
 
@@ -114,7 +114,7 @@ test("an attempt that is aborted or times out ends once, with an error", async (
       expected.push("no response within the timeout");
       return (end) => ends.push(end.error.message);
     };
-    await assert.rejects(new Client(url, { ...PATIENT, onAttempt }).createTransfer(payment(7n), options));
+    await assert.rejects(new Client(url, { clusterId, ...PATIENT, onAttempt }).createTransfer(payment(7n), options));
     assert.ok(ends.length > 0);
     assert.deepEqual(ends, expected);
   }
@@ -138,7 +138,7 @@ test("a faulty hook causes a warning, and the request goes without the hook's he
     ["threw", () => async () => throwing({})],
   ]) {
     const warned = once(process, "warning");
-    await new Client(url, { ...PATIENT, onAttempt }).createTransfer(payment(7n));
+    await new Client(url, { clusterId, ...PATIENT, onAttempt }).createTransfer(payment(7n));
     const [{ message }] = await warned;
     assert.ok(message.includes(text) && !message.includes("secret"), message);
     assert.deepEqual(requests.splice(0).map(({ headers }) => headers.good), [undefined]);

@@ -227,7 +227,8 @@ async function report(client, call) {
   } catch (error) {
     if (!(error instanceof JangbuError)) throw error;
     if (error.ids && error.message.includes("this call had no effect")) throw error;
-    const { name, status, reason, field, ids, retryAfterMs, lastCommon, results } = error;
+    const { name, status, reason, ids, retryAfterMs, lastCommon, results } = error;
+    const field = error.field === "clusterId" ? "cluster_id" : error.field;
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
     const isLocal = error.isLocal || undefined;
     const renamed = { retry_after_ms: retryAfterMs, is_local: isLocal, last_common: lastCommon, results: statuses };

@@ -3,7 +3,7 @@ const { statSync } = require("node:fs");
 const { Client, OutcomeUnknown, Unavailable, accountId } = require("jangbu");
 
 test("in Jest's sandbox, a write without a connection is known not to be sent", async () => {
-  const client = new Client("127.0.0.1:1", { timeoutMs: 500 });
+  const client = new Client("127.0.0.1:1", { clusterId: "a1".repeat(16), timeoutMs: 500 });
   const id = accountId(Buffer.alloc(16), 700, "rider:1");
   await expect(client.createAccount({ id, ledger: 700, code: 1 })).rejects.toBeInstanceOf(Unavailable);
 });
