@@ -1,4 +1,4 @@
-"""Runs the first commands that a reader types: those of the README and of the tutorial."""
+"""Runs the first commands that a reader types: those of the README, the tutorial and the guide to checkout."""
 
 import re
 import shlex
@@ -6,6 +6,18 @@ import unittest
 
 from documents import commands, running
 from harness import ROOT
+
+#: These lines follow the checkout of "Jangbu in your system". They print its answer in each state of an order.
+CHECKOUTS = """
+eur.pay("deposit:1", [Item("payment", 10_00, sources=["bank"], to="wallet:alice")])
+first = dict(order="1", customer="alice", shop="kim", amount=4_00)
+second = dict(first, order="2")
+answers = [checkout(first), checkout(first), checkout(second)]
+eur.capture("order:1", [Item("tea", 4_00)])
+eur.void("order:2")
+answers += [checkout(first), checkout(second), checkout(dict(first, order="3", amount=7_00))]
+print(", ".join(answers))
+"""
 
 
 def as_script(page, **files):
@@ -44,6 +56,23 @@ class Examples(unittest.TestCase):
         payments = "\n".join(line for line in output.splitlines() if "top-up-1" in line)
         self.assertEqual(re.findall(r"\b(created|exists)\b", payments), ["created", "exists"], output)
         self.assertIn("3800", output.splitlines())
+
+    def test_the_checkout_answers_each_state_of_an_order(self) -> None:
+        tutorial = (ROOT / "docs/start.md").read_text("utf-8")
+        page = (ROOT / "docs/concepts/system-design.md").read_text("utf-8")
+        (declaration,) = re.findall(r"^```toml\n(.*?)^```", tutorial, re.M | re.S)
+        (checkout,) = re.findall(r"^```python\n(.*?)^```", page, re.M | re.S)
+        script = f"""
+            jangbu dev start --nodes 1
+            printf %s {shlex.quote(declaration)} >eur.toml
+            jangbu ledger apply eur.toml
+            eval "$(jangbu dev env)"
+            python3 -c {shlex.quote(checkout + CHECKOUTS)}
+        """
+        with running(script, "jangbu dev stop --remove", PYTHONPATH=str(ROOT / "clients/python/src")) as shell:
+            output = shell.finish()
+
+        self.assertIn("ordered, ordered, ordered, already ordered, cancelled, declined", output.splitlines())
 
     def test_the_rust_readme_shows_the_example_that_is_compiled(self):
         page = (ROOT / "clients/rust/README.md").read_text("utf-8")
