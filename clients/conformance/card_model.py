@@ -20,13 +20,13 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
-from pathlib import Path
 
 import jangbu
-from cluster import NODES, dev
+from cluster import dev
+from pages import RECIPES, blocks, declare, use_shell
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "docs/guides/recipes"))
-from cards import APPROVED, DECLINE, RECEIPT, Card, Issuer, Limit, Message
+sys.path.append(str(RECIPES))
+from cards import APPROVED, Card, Issuer, Limit, Message, Purchase, digest
 
 PURCHASES_COUNT = 150
 THREADS_COUNT = 8
@@ -44,10 +44,10 @@ def generate(rng):
         number = rng.randrange(4)
         counts[number] += 1
         purchase = f"p{counts[number]}"  # Different cards use the same ids.
-        limits = (Limit(f"card-{number} daily", "%Y-%m-%d", 300_00), Limit("team monthly", "%Y-%m", 2000_00))
+        limits = (Limit(f"c{number}-daily", "%Y-%m-%d", 300_00), Limit("team-monthly", "%Y-%m", 2000_00))
         credit_limit = 1500_00 if index < PURCHASES_COUNT * 0.8 else 200_00
         hold_seconds = SHORT_SECONDS if number == 0 else LONG_SECONDS
-        card = Card(f"card-{number}", f"company-{number % 2}", credit_limit, limits, hold_seconds)
+        card = Card(f"c{number}", f"funding:company-{number % 2}", credit_limit, limits, hold_seconds)
 
         kinds = ["authorization"] if rng.random() < 0.9 else []
         kinds += rng.choices(["increment", "reversal", "clearing", "refund"], [3, 3, 3, 1], k=rng.randrange(5))
@@ -131,8 +131,9 @@ class Model:
         self.reversed = Counter()
 
     def payers_of(self, card, message):
-        first = [card.funding, card.name, f"{card.name} daily {message.day}", f"team monthly {message.day[:7]}"]
-        return self.payers.get((card.name, message.purchase), first)
+        caps = [f"cap:{card.key}-daily:{message.day}", f"cap:team-monthly:{message.day[:7]}"]
+        first = [card.funding, card.account, *caps]
+        return self.payers.get((card.key, message.purchase), first)
 
     def unreversed(self, request):
         return max(0, request.amount - self.reversed[request.id])
@@ -156,8 +157,8 @@ class Model:
         return (0 if purchase in self.settled else live) - self.held[purchase]
 
     def allows(self, card, message):
-        purchase = (card.name, message.purchase)
-        if f"{card.name} gate" in self.frozen or purchase in self.settled:
+        purchase = (card.key, message.purchase)
+        if card.gate in self.frozen or purchase in self.settled:
             return False
         growth = self.growth(purchase, message)
         funding, _, day, month = self.payers_of(card, message)
@@ -169,10 +170,10 @@ class Model:
         return all(self.debits[name] + self.pending[name] + growth <= bound for name, bound in bounds.items())
 
     def apply(self, card, message):
-        purchase, amount = (card.name, message.purchase), message.amount
+        purchase, amount = (card.key, message.purchase), message.amount
         if message.kind == "refund":
-            self.debits.update({"network": amount, card.name: amount})
-            self.credits.update({card.name: amount, card.funding: amount})
+            self.debits.update({"network": amount, card.account: amount})
+            self.credits.update({card.account: amount, card.funding: amount})
         elif message.kind == "reversal":
             self.reversed[message.reverses] += amount
         elif message.kind == "clearing":
@@ -195,20 +196,25 @@ class Model:
 
 
 def connect():
-    shell = dev("env")
-    return jangbu.Client(
-        NODES, ca=shell["JANGBU_CA"], certificate=shell["JANGBU_CERT"], key=shell["JANGBU_KEY"], timeout=60
-    )
+    return jangbu.Client.from_env(timeout=60)
+
+
+def new_issuer(ledger_number: int) -> Issuer:
+    """Declares the recipe's ledger under another number, and returns an instance for it."""
+    name = f"cards_{ledger_number}"
+    [declaration] = blocks(RECIPES / "cards.md", "toml")
+    declare(declaration.text, "--name", name, "--number", str(ledger_number))
+    return Issuer(connect(), name)
 
 
 def set_flag(admin, name, flag):
-    account, other = admin.account(name), admin.account("messages")
-    control = jangbu.Transfer(admin.client.next_id(), account, other, 0, admin.ledger, 20, flags=[flag])
+    account, other = admin.ledger.open(name), admin.ledger.open("messages")
+    control = jangbu.Transfer(admin.client.next_id(), account.id, other.id, 0, admin.ledger_number, 20, flags=[flag])
     admin.client.create_transfer(control)
 
 
 def held(admin, name):
-    return admin.client.get_account(admin.account(name)).debits_pending
+    return admin.ledger.account(name).debits_pending
 
 
 def wait_for_expiry(admin, name):
@@ -230,7 +236,7 @@ def raises(error_class, start=""):
 
 def check_mistakes(issuer):
     """Each invalid message raises an error that starts with the field's name."""
-    card = Card("mistakes", "mistakes funding", 100_00)
+    card = Card("mistakes", "funding:mistakes", 100_00)
     approved = Message("a1", "authorization", "a", 10_00, DAYS[0])
     declined = Message("a2", "authorization", "a", 900_00, DAYS[0])
     invalid = dict(id="a+b", kind="Clearing", purchase="", amount=-1, day="", reverses="a0", final="no")
@@ -252,7 +258,7 @@ def check_mistakes(issuer):
             with raises(ValueError, "id"):
                 issuer.handle(card, replace(message, **change))
         with raises(ValueError, "id"):
-            issuer.handle(replace(card, name="other"), message)
+            issuer.handle(replace(card, key="other"), message)
         with raises(ValueError, "id"):
             issuer.decline(card, replace(message, purchase="other"), OWN_REASON)
     assert held(issuer, card.funding) == 10_00
@@ -260,11 +266,11 @@ def check_mistakes(issuer):
 
 def check_frozen_funding(issuer):
     """A clearing that was refused is booked once the cause is gone."""
-    card = Card("thawed", "thawed funding", 100_00)
+    card = Card("thawed", "funding:thawed", 100_00)
     clearing = Message("b1", "clearing", "b", 5_00, DAYS[0])
     set_flag(issuer, card.funding, "freezing")
     answer = issuer.handle(card, Message("b2", "authorization", "b", 5_00, DAYS[0]))
-    assert answer == "Declined 5.00: the account thawed funding is frozen", answer
+    assert answer == "Declined 5.00: the account funding:thawed is frozen", answer
     for _ in range(2):
         with raises(jangbu.StepRefused):
             issuer.handle(card, clearing)
@@ -274,9 +280,9 @@ def check_frozen_funding(issuer):
 
 def check_expired_request(issuer):
     """Reversing or clearing an expired authorization doesn't release a later increment."""
-    card = Card("late", "late funding", 100_00)
+    card = Card("late", "funding:late", 100_00)
     issuer.handle(replace(card, hold_seconds=SHORT_SECONDS), Message("c1", "authorization", "c", 60_00, DAYS[0]))
-    wait_for_expiry(issuer, card.name)
+    wait_for_expiry(issuer, card.account)
     for message, expected in [
         (Message("c2", "increment", "c", 50_00, DAYS[0]), 50_00),
         (Message("c3", "reversal", "c", 20_00, DAYS[0], reverses="c1"), 50_00),
@@ -284,22 +290,51 @@ def check_expired_request(issuer):
         (Message("c5", "clearing", "c", 45_00, DAYS[0], final=False), 35_00),
     ]:
         issuer.handle(card, message)
-        assert held(issuer, card.name) == expected, f"{message} leaves {held(issuer, card.name)} on hold"
+        assert held(issuer, card.account) == expected, f"{message} leaves {held(issuer, card.account)} on hold"
 
 
 def check_cleared_request(issuer):
     """Neither a clearing above its hold nor the reversal of a cleared amount pays for a later increment."""
-    card = Card("spent", "spent funding", 100_00)
+    card = Card("spent", "funding:spent", 100_00)
     issuer.handle(card, Message("d1", "authorization", "d", 10_00, DAYS[0]))
     issuer.handle(card, Message("d2", "clearing", "d", 100_00, DAYS[0], final=False))
     issuer.handle(card, Message("d3", "reversal", "d", 10_00, DAYS[0], reverses="d1"))
     assert issuer.handle(card, Message("d4", "increment", "d", 10_00, DAYS[0])) != APPROVED
 
 
+class StaleIssuer(Issuer):
+    """An instance whose first read was made before the purchase began, so that it sends the first hold again."""
+
+    is_stale = True
+
+    def _read(self, card: Card, purchase_id: str) -> Purchase:
+        if self.is_stale:
+            self.is_stale = False
+            return Purchase()
+        return super()._read(card, purchase_id)
+
+
+def check_replayed_hold(issuer: Issuer) -> None:
+    """An authorization that is replayed after its hold was cleared or captured keeps its answer, and holds nothing."""
+    card = Card("replayed", "funding:replayed", 100_00)
+    cleared = Message("e1", "authorization", "e", 10_00, DAYS[0])
+    issuer.handle(card, cleared)
+    issuer.handle(card, Message("e2", "clearing", "e", 10_00, DAYS[0]))
+    captured = Message("f1", "authorization", "f", 20_00, DAYS[0])
+    issuer.handle(card, captured)
+    issuer.ledger.capture(f"purchase:{digest(card, 'f')}:1", jangbu.ALL)
+
+    for message in (cleared, captured):
+        assert issuer.handle(card, message) == APPROVED
+        assert StaleIssuer(issuer.client, issuer.ledger.ledger).handle(card, message) == APPROVED
+    funding = issuer.ledger.account(card.funding)
+    assert (funding.balance, funding.debits_pending) == (-30_00, 0), funding
+
+
 def send(rng, admin, deliveries):
     """Sends the deliveries to two instances. Freezes a card now and then, and kills the leader halfway."""
     network = Network()
-    issuers = [FaultyIssuer(connect(), admin.ledger, admin.secret) for _ in range(2)]
+    issuers = [FaultyIssuer(connect(), admin.ledger.ledger) for _ in range(2)]
     leader = next(node for node in dev("status")["nodes"] if node["role"] == "Leader")
     with ThreadPoolExecutor(THREADS_COUNT) as threads:
         calls = [threads.submit(network.deliver, rng.choice(issuers), *delivery) for delivery in deliveries]
@@ -309,16 +344,16 @@ def send(rng, admin, deliveries):
                 os.kill(leader["pid"], signal.SIGKILL)
                 assert not calls[-1].done(), "the leader must die while messages are sent"
             if index % 100 == 0:
-                set_flag(admin, "card-1 gate", "unfreezing" if index % 200 else "freezing")
+                set_flag(admin, "gate:c1", "unfreezing" if index % 200 else "freezing")
     dev("restart")
     return network
 
 
 def history(admin):
     """Returns the ledger's change events, after the short holds have expired."""
-    wait_for_expiry(admin, "card-0")
+    wait_for_expiry(admin, "card:c0")
     events = []
-    for page in admin.client.events(ledger=admin.ledger):
+    for page in admin.client.events(ledger=admin.ledger_number):
         events += page.events
         if not page.has_more:
             return events
@@ -342,18 +377,18 @@ def replay(events, messages, network):
             model.pending[event.debit_account.reference] -= transfer.amount
         elif "freezing" in transfer.flags or "unfreezing" in transfer.flags:
             model.frozen ^= {event.debit_account.reference}
-        elif transfer.code in (RECEIPT, DECLINE):
+        elif transfer.kind in ("receipt", "decline"):
             card, message = unanswered.pop(transfer.leg.transaction_id.removeprefix("message:"))
-            answer = APPROVED if transfer.code == RECEIPT else transfer.memo
+            answer = APPROVED if transfer.kind == "receipt" else transfer.memo
             assert network.answers[message.id] == {answer}, f"{message} got {network.answers[message.id]}"
             if answer == APPROVED:
                 assert not message.is_request or model.allows(card, message), f"{message} was wrongly approved"
                 model.apply(card, message)
-                expires_at.pop((card.name, message.purchase), None)
+                expires_at.pop((card.key, message.purchase), None)
             elif OWN_REASON not in answer:
                 assert message.id in declinable, f"{message} was wrongly declined: {answer}"
         elif event.type == "two_phase_pending" and transfer.leg.index == 0:
-            expires_at[card.name, message.purchase] = event.timestamp + transfer.timeout * 10**9
+            expires_at[card.key, message.purchase] = event.timestamp + transfer.timeout * 10**9
             if card.hold_seconds == LONG_SECONDS:
                 assert (transfer.timeout == LONG_SECONDS) == message.is_request, f"{message} set the wrong timeout"
 
@@ -367,16 +402,19 @@ def replay(events, messages, network):
 
 def main(seed):
     rng = random.Random(seed)
-    admin = Issuer(connect(), ledger=1000 + seed % 10**9, secret=rng.randbytes(32))
+    use_shell(dev("env"))
+    admin = new_issuer(1000 + seed % 10**9)
+    direct = new_issuer(admin.ledger_number + 10**9)
     for check in (check_mistakes, check_frozen_funding, check_expired_request, check_cleared_request):
-        check(Issuer(admin.client, admin.ledger + 10**9, admin.secret))
+        check(direct)
+    check_replayed_hold(direct)
 
     messages = generate(rng)
     deliveries = shuffled(rng, messages)
     network = send(rng, admin, deliveries)
     model = replay(history(admin), messages, network)
 
-    accounts = {account.reference: account for account in admin.client.query_accounts(ledger=admin.ledger)}
+    accounts = {account.reference: account for account in admin.client.query_accounts(ledger=admin.ledger_number)}
     for name in sorted({*accounts, *model.debits}):
         account = accounts[name]
         actual = (account.debits_posted, account.credits_posted, account.debits_pending)

@@ -17,14 +17,11 @@ import re
 import time
 from dataclasses import asdict, dataclass, field
 from datetime import date
-from functools import lru_cache
 
 import jangbu
-from jangbu import AlreadyBooked, Condition, Item, Source, StepRefused
+from jangbu import AlreadyBooked, Condition, Item, StepRefused
 
 APPROVED = "Approved"
-#: The transfer codes.
-PURCHASE, REFUND, RECEIPT, DECLINE, NO_HOLD = 2, 3, 30, 31, 32
 MEMO_BYTES_MAX = 255
 #: A round is repeated only if another message of the same purchase was booked meanwhile, or its hold expired.
 ROUNDS_MAX = 50
@@ -32,9 +29,9 @@ ROUNDS_MAX = 50
 
 @dataclass(frozen=True)
 class Limit:
-    """A cap on spending in each period. Cards that have a limit with the same name share it."""
+    """A cap on spending in each period. Cards that have a limit with the same key share it."""
 
-    name: str
+    key: str
     #: A `strftime` format that names the period: "%Y-%m-%d" for a day, or "%Y-%m" for a month.
     period: str
     amount: int
@@ -42,9 +39,9 @@ class Limit:
 
 @dataclass(frozen=True)
 class Card:
-    #: The name of the card's account. Names can never be erased, so don't use the card number.
-    name: str
-    #: The name of another account, which pays. Several cards can share it.
+    #: The key of the card's accounts. Keys can never be erased, so don't use the card number.
+    key: str
+    #: The name of the account that pays. Several cards can share it.
     funding: str
     #: How far the funding account may be overdrawn. It is 0 for a prepaid or debit card.
     credit_limit: int
@@ -54,7 +51,15 @@ class Card:
 
     def __post_init__(self):
         require(self.hold_seconds > 0, "hold_seconds must be at least 1")
-        require(len({limit.name for limit in self.limits}) == len(self.limits), "limits must have different names")
+        require(len({limit.key for limit in self.limits}) == len(self.limits), "limits must have different keys")
+
+    @property
+    def account(self):
+        return f"card:{self.key}"
+
+    @property
+    def gate(self):
+        return f"gate:{self.key}"
 
 
 @dataclass(frozen=True)
@@ -107,14 +112,11 @@ class Purchase:
 class Issuer:
     """One instance of the processor. It is thread-safe."""
 
-    def __init__(self, client, ledger, secret):
+    def __init__(self, client, ledger_name):
         self.client = client
-        self.ledger = ledger
-        self.secret = secret
-        self.transactions = client.transactions(ledger)
-        self.steps = jangbu.Steps(ledger)
-        #: Returns the id of the account with a given name.
-        self.account = lru_cache(maxsize=100_000)(self._open_account)
+        self.ledger = client.ledger(ledger_name)
+        self.ledger_number = self.ledger.account("network").ledger
+        self.steps = jangbu.Steps(ledger_name)
 
     def handle(self, card, message):
         """Returns `APPROVED`, or the reason for the decline. After any error, it is safe to call this again."""
@@ -142,7 +144,7 @@ class Issuer:
         require(message.is_request, f"kind is {message.kind}, which can't be declined")
         memo = f"Declined {money(message.amount)}: {reason}".encode()[:MEMO_BYTES_MAX].decode(errors="ignore")
         try:
-            self._book([self._record(card, message, ["messages", card.name], DECLINE, memo)], retry=True)
+            self._book([self._record(card, message, "messages", card.account, "decline", memo)], retry=True)
             return memo
         except AlreadyBooked:
             return self._earlier_answer(card, message)
@@ -164,16 +166,16 @@ class Issuer:
     def _read(self, card, purchase_id):
         """Reads a card's purchase. All its steps have the purchase's id as their reference."""
         purchase = Purchase()
-        for transfer in self.client.query_transfers(ledger=self.ledger, reference=purchase_id):
-            if transfer.code == DECLINE:
+        for transfer in self.client.query_transfers(ledger=self.ledger_number, reference=purchase_id):
+            if transfer.kind == "decline":
                 purchase.answers[transfer.leg.item] = transfer.memo
-            elif transfer.code == RECEIPT:
+            elif transfer.kind == "receipt":
                 message = Message(**json.loads(transfer.memo))
                 if transfer.leg.item == digest(card, message):  # Otherwise, it belongs to another card.
                     purchase.answers[transfer.leg.item] = APPROVED
                     purchase.messages.append(message)
         if purchase.messages:
-            latest = self.transactions.get(f"purchase:{digest(card, purchase_id)}:{len(purchase.messages)}")
+            latest = self.ledger.get(f"purchase:{digest(card, purchase_id)}:{len(purchase.messages)}")
             if latest.state == "held":
                 purchase.hold = latest.steps[0].legs[0]
         return purchase
@@ -185,24 +187,24 @@ class Issuer:
 
         # A purchase stays in the periods in which it began.
         day = next((each.day for each in messages if each.is_request or each.kind == "clearing"), message.day)
-        caps = {f"{limit.name} {date.fromisoformat(day):{limit.period}}": limit.amount for limit in card.limits}
-        route = [card.funding, card.name, *caps, "network"]
+        caps = {f"cap:{limit.key}:{date.fromisoformat(day):{limit.period}}": limit.amount for limit in card.limits}
+        route = [card.funding, card.account, *caps, "network"]
 
         # Only requests touch the gate and have conditions, so that nothing else can be refused.
         source, conditions = "network", []
         if message.is_request:
-            source = f"{card.name} gate"
-            conditions = [Condition(self.account(name), max_debits=cap) for name, cap in caps.items()]
-            conditions.append(Condition(self.account(card.funding), min_balance=-card.credit_limit))
+            source = card.gate
+            conditions = [Condition(name, max_debits=cap) for name, cap in caps.items()]
+            conditions.append(Condition(card.funding, min_balance=-card.credit_limit))
 
-        group = [self._record(card, message, [source, "messages"], RECEIPT, json.dumps(asdict(message)))]
+        group = [self._record(card, message, source, "messages", "receipt", json.dumps(asdict(message)))]
         if purchase.hold:
             group.append(steps.void(purchase.hold.leg.transaction_id, reference=reference))
         if message.kind == "clearing":
-            items = self._items(route, message.amount, PURCHASE)
+            items = items_along(route, message.amount, "purchase")
             group.append(steps.pay(f"clearing:{message.id}", items, reference=reference))
         if message.kind == "refund":
-            items = self._items(["network", card.name, card.funding], message.amount, REFUND)
+            items = items_along(["network", card.account, card.funding], message.amount, "refund")
             group.append(steps.pay(f"refund:{message.id}", items, reference=reference))
 
         # A hold's memo names the first message that it covers, so that an expired amount isn't reserved again.
@@ -210,44 +212,37 @@ class Issuer:
         rest = amount_to_hold(messages, since=memo.removeprefix("Held since "))
         next_id = f"purchase:{digest(card, message.purchase)}:{len(messages)}"
         if rest > 0:
-            items = self._items(route, rest, PURCHASE)
+            items = items_along(route, rest, "purchase")
             timeout = card.hold_seconds if message.is_request else seconds_left(purchase.hold)
             group.append(steps.hold(next_id, items, timeout, reference=reference, memo=memo, conditions=conditions))
         else:
-            items = self._items(["network", "messages"], 0, NO_HOLD)
+            items = items_along(["network", "messages"], 0, "no_hold")
             group.append(steps.pay(next_id, items, reference=reference, conditions=conditions))
         return group
 
-    def _record(self, card, message, route, code, memo):
+    def _record(self, card, message, payer, payee, kind, memo):
         """Returns the step that books a receipt or a note. Its item's name identifies the card and the message."""
-        payer, payee = map(self.account, route)
-        item = Item(digest(card, message), 0, code, sources=[Source(payer)], to=payee)
+        item = Item(digest(card, message), 0, kind=kind, sources=[payer], to=payee)
         return self.steps.pay(f"message:{message.id}", [item], reference=message.purchase, memo=memo)
-
-    def _items(self, route, amount, code):
-        """Returns the items that pass an amount along a list of accounts."""
-        accounts = [self.account(name) for name in route]
-        return [
-            Item(f"leg-{number}", amount, code, sources=[Source(payer)], to=payee)
-            for number, (payer, payee) in enumerate(zip(accounts, accounts[1:]), start=1)
-        ]
 
     def _explain(self, card, refusal):
         if refusal.cause not in ("debit_account_frozen", "above_max_debits", "below_min_balance"):
             return refusal.cause
-        name = self.client.get_account(refusal.account_id).reference
+        name = refusal.account_name
         if refusal.cause == "debit_account_frozen":
-            return "the card is frozen" if name == f"{card.name} gate" else f"the account {name} is frozen"
+            return "the card is frozen" if name == card.gate else f"the account {name} is frozen"
         change = f"from {money(refusal.before)} to {money(refusal.after)}"
         if refusal.cause == "above_max_debits":
             return f"spending on {name} would go {change}, and its limit is {money(refusal.limit)}"
         return f"the available balance of {name} would go {change}, and its credit limit is {money(-refusal.limit)}"
 
-    def _open_account(self, name):
-        """Creates the account with this name, unless it exists, and returns its id. It has no limit flag."""
-        id = jangbu.account_id(self.secret, self.ledger, name)
-        self.client.create_account(jangbu.Account(id, self.ledger, code=1, reference=name, memo=name))
-        return id
+
+def items_along(route, amount, kind):
+    """Returns the items that pass an amount along a list of accounts."""
+    return [
+        Item(f"leg-{number}", amount, kind=kind, sources=[payer], to=payee)
+        for number, (payer, payee) in enumerate(zip(route, route[1:]), start=1)
+    ]
 
 
 def amount_to_hold(messages, since):
@@ -285,7 +280,7 @@ def seconds_left(hold):
 
 def digest(card, value):
     """Returns 32 characters that identify one card's message or purchase id."""
-    return hashlib.sha256(json.dumps([card.name, value], default=asdict).encode()).hexdigest()[:32]
+    return hashlib.sha256(json.dumps([card.key, value], default=asdict).encode()).hexdigest()[:32]
 
 
 def require(condition, error):
