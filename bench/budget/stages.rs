@@ -331,6 +331,7 @@ async fn serve_request(store: &mut Store, charts: &Charts, message: &[u8]) -> Ve
             booked: true,
             items: outcome.items,
             legs: Vec::new(),
+            balances: Vec::new(),
             refusal: None,
         };
         results.push(v1::StepResult::from(&result));

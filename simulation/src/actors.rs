@@ -267,6 +267,7 @@ pub fn client_config(seed: u64, name: &str, deadline: Duration, attempts_max: u3
     ClientConfig {
         deadline,
         attempts_max,
+        learns_cluster_id: true,
         http2: Some(http2()),
         transport: Arc::new(SimTransport::default()),
         clock: Arc::new(move || clock.wall_ns()),

@@ -205,6 +205,7 @@ impl<'a> Cluster<'a> {
         let root =
             (plan.engine == Engine::Rocks).then(|| tempfile::tempdir().expect("a directory for RocksDB can be made"));
         let workload = Rc::new(RefCell::new(Workload::new(&plan.tuning)));
+        workload.borrow_mut().has_older_nodes = plan.older != 0;
         let mut cluster = Self {
             sim,
             plan: plan.clone(),

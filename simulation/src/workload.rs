@@ -88,6 +88,8 @@ pub struct Workload {
     log_time: u64,
     /// All clients repeat requests without pause while this is set.
     pub storm: bool,
+    /// Whether the cluster starts with older binaries, which refuse `paid_by` until the upgrade is finalized.
+    pub has_older_nodes: bool,
 }
 
 pub type SharedWorkload = Rc<RefCell<Workload>>;
@@ -262,6 +264,8 @@ pub struct Generator {
     rng: Rng,
     /// Decides which steps request their legs, independently of what the steps book.
     legs_rng: Rng,
+    /// Decides who pays for each refund, independently of what the refund returns.
+    payers_rng: Rng,
     workload: SharedWorkload,
     ids_count: u128,
     /// Whether the last request was the read of the habit `Require`, so that the next one has conditions.
@@ -272,7 +276,8 @@ impl Generator {
     pub fn new(client: u32, plan: ClientPlan, seed: u64, workload: SharedWorkload) -> Self {
         let rng = Rng::new(seed, &format!("client {client}"));
         let legs_rng = Rng::new(seed, &format!("legs of client {client}"));
-        Self { client, plan, rng, legs_rng, workload, ids_count: 0, has_just_read_sums: false }
+        let payers_rng = Rng::new(seed, &format!("payers of client {client}"));
+        Self { client, plan, rng, legs_rng, payers_rng, workload, ids_count: 0, has_just_read_sums: false }
     }
 
     /// Draws the pause before the next request, in milliseconds.
@@ -461,6 +466,6 @@ pub(crate) fn single_leg_payment(id: TransactionId, from: u128, to: u128, amount
         sources: vec![Source::new(AccountId(from))],
         splits: Vec::new(),
     };
-    let body = Body { action: Action::Pay(vec![item]), effective_at: None, text: Text::default() };
+    let body = Body { action: Action::Pay(vec![item]), effective_at: None, paid_by: None, text: Text::default() };
     labelled_step(id, 1, body)
 }

@@ -5,7 +5,7 @@
 //! step refund ID REFUND_ID [ITEM.. | all] [FIELD=VALUE..]
 //!
 //! ITEM    "NAME AMOUNT|all [from ACCOUNT [max N] [up_to_balance]].. [to ACCOUNT] [split ACCOUNT N|N/D|rest].."
-//! FIELD   ledger, attempt, timeout, effective_at, reference, conditions="CONDITION, .."
+//! FIELD   ledger, attempt, timeout, effective_at, paid_by, reference, conditions="CONDITION, .."
 //! CONDITION
 //!         ACCOUNT min_balance|max_balance|max_debits|max_credits N
 //!         ACCOUNT unchanged DEBITS_PENDING DEBITS_POSTED CREDITS_PENDING CREDITS_POSTED
@@ -112,6 +112,7 @@ impl Words<'_> {
         step.ledger = self.0.take_key("ledger").map_or(Ok(1), str::parse)?;
         step.attempt = self.0.take_key("attempt").map_or(Ok(1), str::parse)?;
         step.effective_at = self.0.take_key("effective_at").map(time).transpose()?;
+        step.paid_by = self.0.take_key("paid_by").map(id).transpose()?.map(AccountId);
         step.text = Text::new(self.0.take_key("reference").unwrap_or_default(), "")?;
         if let Some(conditions) = self.0.take_key("conditions") {
             step.conditions = conditions.split(", ").map(condition).collect::<Result<_>>()?;

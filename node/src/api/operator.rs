@@ -153,8 +153,11 @@ impl Operator for OperatorApi {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let access = authorization_for_change(&request, deadline).await?;
         let caller = actor(&access);
-        let addresses = request.into_inner().peer_addresses;
-        self.group.membership.initialize(&addresses, deadline).await.map_err(to_status)?;
+        let v1::InitializeRequest { peer_addresses: addresses, cluster_id } = request.into_inner();
+        let requested_id =
+            if cluster_id.is_empty() { None } else { Some(convert::bytes_16("cluster_id", &cluster_id)) };
+        let requested_id = requested_id.transpose().map_err(|malformed| to_status(malformed.into()))?;
+        self.group.membership.initialize(&addresses, requested_id, deadline).await.map_err(to_status)?;
         // The cluster exists whether or not this succeeds, so a failure is not a reason to report that it doesn't.
         if let Err(error) = self.group.administration.record_bootstrap(&caller, addresses.join(", "), deadline).await {
             tracing::warn!(caller = caller.name, %error, "failed to record the cluster's creation in the audit trail");

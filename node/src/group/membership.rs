@@ -114,7 +114,12 @@ struct IdentifiedMember {
 
 impl Membership {
     /// Creates a cluster of fresh nodes, including this one. Blocks on all of them.
-    pub async fn initialize(&self, peer_addresses: &[String], deadline: Instant) -> Result<(), CallError> {
+    pub async fn initialize(
+        &self,
+        peer_addresses: &[String],
+        requested_id: Option<[u8; 16]>,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
         let _changes_lock = self.try_lock_changes()?;
         if self.raft.is_initialized().await.map_err(stopped)? {
             return Err(CallError::precondition(reason::ALREADY_INITIALIZED, "this node is already in a cluster"));
@@ -128,7 +133,7 @@ impl Membership {
         }
         self.check_initial_members(&nodes)?;
         // An earlier attempt may have failed after this: its cluster id is as good as a new one.
-        let cluster_id = self.identity.cluster_id().unwrap_or_else(|| draw_id(&*self.entropy));
+        let cluster_id = self.identity.cluster_id().or(requested_id).unwrap_or_else(|| draw_id(&*self.entropy));
         self.identity.join(cluster_id).await?;
         match self.raft.initialize(nodes).await {
             Ok(()) => {}

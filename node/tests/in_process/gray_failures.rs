@@ -575,7 +575,10 @@ async fn a_cluster_has_its_initial_members_version_although_one_is_lost_during_b
     faults[0].let_disk_hang(true);
     let peer_addresses = cluster.nodes.values().map(|node| node.peer_address.clone()).collect();
     let mut operator = cluster.operator(1).await;
-    let initializing = tokio::spawn(async move { operator.initialize(InitializeRequest { peer_addresses }).await });
+    let initializing =
+        tokio::spawn(
+            async move { operator.initialize(InitializeRequest { peer_addresses, ..Default::default() }).await },
+        );
     cluster.until(1, "the initial members are identified", |status| !status.cluster_id.is_empty()).await;
     cluster.kill(3).await;
     faults[0].let_disk_hang(false);

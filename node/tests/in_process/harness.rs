@@ -169,7 +169,10 @@ impl Cluster {
     pub async fn initialized(self) -> Self {
         let peer_addresses = self.nodes.values().map(|node| node.peer_address.clone()).collect();
         let mut operator = self.operator(1).await;
-        operator.initialize(InitializeRequest { peer_addresses }).await.expect("fresh nodes make a cluster");
+        operator
+            .initialize(InitializeRequest { peer_addresses, ..Default::default() })
+            .await
+            .expect("fresh nodes make a cluster");
 
         for id in 1..=self.nodes.len() as u64 {
             self.until_ready(id).await;

@@ -20,6 +20,7 @@ mod harness;
 mod health;
 mod histories;
 mod http;
+mod marketplace;
 mod membership;
 mod metrics;
 mod names;

@@ -137,7 +137,12 @@ async fn the_leadership_moves_to_the_requested_node() {
 async fn a_cluster_is_initialized_once() {
     let cluster = Cluster::of(1).await;
     let peer_addresses = vec![cluster.nodes[&1].peer_address.clone()];
-    let status = cluster.operator(1).await.initialize(InitializeRequest { peer_addresses }).await.unwrap_err();
+    let status = cluster
+        .operator(1)
+        .await
+        .initialize(InitializeRequest { peer_addresses, ..Default::default() })
+        .await
+        .unwrap_err();
     assert_eq!(reason(&status), "ALREADY_INITIALIZED");
 }
 

@@ -25,11 +25,11 @@ use crate::{
     quotas::hold_back,
 };
 
-const EUR: u32 = 978;
+pub const EUR: u32 = 978;
 const WALLET_CODE: u32 = 11;
 const PAYMENT_CODE: u32 = 21;
 
-fn declaration(name: &str, number: u32) -> Declaration {
+pub fn declaration(name: &str, number: u32) -> Declaration {
     let kind = |name: &str, code: u32, account_type: AccountType, key: &str| AccountKind {
         name: name.into(),
         code,
@@ -50,19 +50,19 @@ fn declaration(name: &str, number: u32) -> Declaration {
 }
 
 impl Cluster {
-    async fn with_eur(count: u64) -> Self {
+    pub async fn with_eur(count: u64) -> Self {
         let cluster = Self::of(count).await;
         cluster.declare_through(1, declaration("eur", EUR)).await;
         cluster
     }
 
-    async fn declare_through(&self, id: u64, declaration: Declaration) {
+    pub async fn declare_through(&self, id: u64, declaration: Declaration) {
         let declare = Some(DeclareLedger { declaration: Some(declaration), correct: false });
         self.operator(id).await.declare_ledger(DeclareLedgerRequest { declare }).await.expect("it is declared");
     }
 
     /// Sends a request for a path below the ledger `eur` to node 1.
-    async fn in_eur(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
+    pub async fn in_eur(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
         self.http(1, method, &format!("/v1/ledgers/eur/{path}"), body).await
     }
 
@@ -77,7 +77,7 @@ impl Cluster {
     }
 }
 
-fn id_of(name: &str) -> String {
+pub fn id_of(name: &str) -> String {
     AccountId::named(EUR, name).to_string()
 }
 
@@ -114,7 +114,7 @@ fn listed_payment(transaction_id: &str, from: &str, to: &str) -> Value {
 }
 
 #[track_caller]
-fn assert_problem(answer: &Answer, status: u16, reason: &str) {
+pub fn assert_problem(answer: &Answer, status: u16, reason: &str) {
     assert_eq!((answer.status, answer.body["reason"].as_str()), (status, Some(reason)), "{answer:?}");
 }
 

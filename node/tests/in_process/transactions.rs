@@ -59,7 +59,7 @@ impl Cluster {
 }
 
 /// Returns one field of each element of a list.
-fn column(list: &Value, field: &str) -> Value {
+pub fn column(list: &Value, field: &str) -> Value {
     list.as_array().expect("a list").iter().map(|element| element[field].clone()).collect()
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Action, Amount, BookedStep, Books, HashKey, Item, ItemAmount, ItemTotal, Portion,
-    RefundItem, Selection, Source, Split, Step, StepKey, StepKind, StepRecord, StepStatus, Transaction,
+    RefundItem, Selection, Source, Split, Step, StepKey, StepKind, StepRecord, StepRefusal, StepStatus, Transaction,
     TransactionLookup, TransactionState, Transfer, TransferId, item_amounts,
 };
 use jangbu_proto::batch::skipped;
@@ -192,6 +192,9 @@ impl Trial {
         let action = if opens { self.opening(ledger) } else { self.later_action(ledger) };
         let mut step = Step::new(ledger, id, action);
         step.attempt = 1 + self.dice.below(3) as u16;
+        if step.kind() == StepKind::Refund && self.dice.one_in(3) {
+            step.paid_by = Some(account_id(ledger, self.dice.below(7)));
+        }
         if self.dice.one_in(4) {
             step.text = text(&"r".repeat(64), &"m".repeat(255));
         }
@@ -304,7 +307,13 @@ impl Trial {
                 items.iter_mut().find(|item| item.name == name).unwrap().refunded.0 += amount.0;
             }
         }
-        TransactionLookup::Found(Transaction { state, items, steps, next: None })
+        let refusal = match self.record(&key.void()) {
+            Some(StepRecord::Refused(kept)) if kept.attempt == StepRefusal::NO_ATTEMPT => {
+                Some(StepRefusal { attempt: StepRefusal::ALL_ATTEMPTS, ..kept })
+            }
+            _ => None,
+        };
+        TransactionLookup::Found(Transaction { state, items, steps, next: None, refusal })
     }
 
     /// A workload that is refused wherever it goes proves nothing.

@@ -59,7 +59,8 @@ pub async fn bootstrap(recorder: Recorder, plan: Plan, initial_requests: Vec<Op>
 
 /// Asks a node to create a cluster of the first `nodes_count` nodes. Repeats the call until the cluster exists.
 async fn initialize_cluster(recorder: &Recorder, operator: &OperatorApi, nodes_count: usize) {
-    let request = InitializeRequest { peer_addresses: (0..nodes_count).map(peer_address).collect() };
+    let request =
+        InitializeRequest { peer_addresses: (0..nodes_count).map(peer_address).collect(), ..Default::default() };
     while let Err(error) = operator.call(Stub::initialize, request.clone()).await {
         if reason::details(&error).reason == reason::ALREADY_INITIALIZED {
             return;

@@ -414,7 +414,8 @@ impl Connection {
                 self.operator.call(Stub::move_leader, message).await.map(drop)
             }
             Request::Initialize(ids) => {
-                let message = InitializeRequest { peer_addresses: ids.iter().map(address_of).collect() };
+                let message =
+                    InitializeRequest { peer_addresses: ids.iter().map(address_of).collect(), ..Default::default() };
                 self.operator.call(Stub::initialize, message).await.map(drop)
             }
         }

@@ -136,6 +136,9 @@ pub fn describe_step(step: &Step) -> String {
         let items = Vec::from_iter(items.iter().map(describe_item));
         text += &format!(" {}", items.join(" and "));
     }
+    if let Some(paid_by) = step.body.paid_by {
+        text += &format!(", paid by {paid_by}");
+    }
     for Condition { account_id, requirement } in &step.conditions {
         text += &format!(", if {account_id} has {}", describe_requirement(requirement));
     }

@@ -244,6 +244,7 @@ impl ToJson for Step {
             action: action,
             conditions: self.conditions,
             effective_at: self.body.effective_at,
+            paid_by: self.body.paid_by,
             text: self.body.text,
         }
     }

@@ -66,6 +66,7 @@ pub fn step_out(step: &Step) -> product::Step {
         linked: step.linked,
         include_legs: step.include_legs,
         effective_at: step.body.effective_at,
+        paid_by: step.body.paid_by.map(AccountId),
         text: text_out(step.body.text),
         ..product::Step::new(step.transaction.ledger, name_out(step.transaction.name), action)
     }
@@ -128,6 +129,7 @@ pub fn steps_in(steps: &[product::Step]) -> Vec<Step> {
                 body: Body {
                     action: action_in(&step.action),
                     effective_at: step.effective_at,
+                    paid_by: step.paid_by.map(|id| id.0),
                     text: text_in(&step.text),
                 },
                 fingerprint: fingerprint_in(step.fingerprint()),

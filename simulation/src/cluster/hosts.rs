@@ -18,7 +18,7 @@ use jangbu_node::{
 };
 use jangbu_raft_store::{
     StoreEnv,
-    control::VERSION_MAX,
+    control::{VERSION_MAX, VERSION_WITH_ADMIN},
     engine::{EngineFactory, memory::MemoryEngines, rocks::RocksEngines},
     group_directory::GroupDirectory,
     log::{Inspection, inspect},
@@ -43,8 +43,8 @@ use crate::{
     wires::Wires,
 };
 
-/// The newest cluster version that the older binary knows in a rehearsed upgrade.
-pub(super) const OLDER_VERSION_MAX: u32 = VERSION_MAX - 1;
+/// The newest cluster version that the older binary knows in a rehearsed upgrade. It is that of the last release.
+pub(super) const OLDER_VERSION_MAX: u32 = VERSION_WITH_ADMIN;
 
 /// The size of RocksDB's block cache. It is small, because many simulated nodes share one machine.
 const ROCKS_CACHE_BYTES: usize = 8 << 20;

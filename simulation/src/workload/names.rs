@@ -120,5 +120,5 @@ impl NamesGenerator {
 }
 
 fn first_attempt(transaction: TransactionId, action: Action) -> Step {
-    labelled_step(transaction, 1, Body { action, effective_at: None, text: Text::default() })
+    labelled_step(transaction, 1, Body { action, effective_at: None, paid_by: None, text: Text::default() })
 }

@@ -161,7 +161,15 @@ fn compare_steps(books: &mut product::Books, model: &mut Model, time: u64, steps
 /// Returns the result that a client would get for a step that requests its legs.
 fn step_result(books: &product::Books, outcome: product::StepOutcome) -> StepResult {
     let product::StepOutcome { status, state, record, items } = outcome;
-    let mut actual = product::StepResult { status, state, booked: false, items, legs: Vec::new(), refusal: None };
+    let mut actual = product::StepResult {
+        status,
+        state,
+        booked: false,
+        items,
+        legs: Vec::new(),
+        balances: Vec::new(),
+        refusal: None,
+    };
     match record {
         Some(product::StepRecord::Booked(range)) => {
             actual.legs.extend(range.numbers().map(|leg| books.recent_event(leg).unwrap().transfer.clone()));

@@ -167,6 +167,7 @@ impl Generator {
             0 => self.with_nearby_attempt(first.clone()),
             1 => self.with_other_body(first.clone()),
             2 => self.step_in_any_state(first.transaction),
+            3..6 if matches!(first.kind(), StepKind::Refund(_)) => self.rival_refund(&first),
             _ => self.step(),
         };
 
@@ -176,6 +177,15 @@ impl Generator {
         }
         self.rng.shuffle(&mut calls);
         calls.into_iter().map(|steps| self.draw_include_legs(steps)).collect()
+    }
+
+    /// Draws a refund of the same items as `refund`, but with another id, and perhaps another payer.
+    fn rival_refund(&mut self, refund: &Step) -> Step {
+        let mut action = refund.body.action.clone();
+        if let Action::Refund { id, .. } | Action::RefundAll { id } = &mut action {
+            *id = *id % REFUNDS_MAX as Name + 1;
+        }
+        self.first_attempt(refund.transaction, action)
     }
 
     /// Draws from one of the shared lists: mostly one of its last elements, and otherwise any.
@@ -338,7 +348,23 @@ impl Generator {
     fn first_attempt(&mut self, id: TransactionId, action: Action) -> Step {
         let posts_money = !matches!(action, Action::Hold { .. } | Action::Void);
         let effective_at = if posts_money && self.rng.percent(20) { Some(self.reporting_time()) } else { None };
-        labelled_step(id, 1, Body { action, effective_at, text: draw_text(&mut self.rng) })
+        let is_refund = matches!(action, Action::Refund { .. } | Action::RefundAll { .. });
+        let paid_by = if is_refund { self.refund_payer(id.ledger) } else { None };
+        labelled_step(id, 1, Body { action, effective_at, paid_by, text: draw_text(&mut self.rng) })
+    }
+
+    /// Draws the account that pays for a refund, if any. It may be the payee, or be poor, frozen, absent or foreign.
+    fn refund_payer(&mut self, ledger: u32) -> Option<u128> {
+        if self.workload.borrow().has_older_nodes {
+            return None;
+        }
+        match self.payers_rng.below(30) {
+            0..5 => Some(Party::Bank.id(ledger)),
+            5..10 => Some(self.payers_rng.pick(&LIMITED).id(ledger)),
+            10 => Some(Party::Absent.id(ledger)),
+            11 => Some(Party::Bank.id(items::other_ledger(ledger))),
+            _ => None,
+        }
     }
 
     /// Draws a time of the last seconds, at the border of the closed period, or in the future.

@@ -131,6 +131,9 @@ fn step(choices: &mut Unstructured, books: &Books) -> Result<Step> {
     if choices.ratio(1, 8)? {
         step.effective_at = Some(time);
     }
+    if step.kind() == StepKind::Refund && choices.ratio(1, 3)? {
+        step.paid_by = Some(account(choices)?);
+    }
     if step.kind() != StepKind::Void {
         let count = *choices.choose(&[0, 0, 0, 0, 1, 1, 2, CONDITIONS_MAX])?;
         for _ in 0..count {

@@ -265,6 +265,12 @@ impl<'a> Draft<'a> {
             }
         }
 
+        if let Some(paid_by) = self.step.body.paid_by
+            && self.account(paid_by).is_none()
+        {
+            return Err(Cause { account_id: Some(paid_by), ..Cause::of_step(sc::ACCOUNT_NOT_FOUND) });
+        }
+
         for item in booked.iter().rev() {
             let Some((_, asked)) = items.iter().find(|(name, _)| *name == item.name) else { continue };
             let refunded = self.model.transactions[&self.step.transaction].refunded(item.name);
@@ -291,12 +297,20 @@ impl<'a> Draft<'a> {
 
     /// Adds the legs that refund `amount` of an item, of which `refunded` was refunded before.
     fn add_item_refund(&mut self, item: &BookedItem, refunded: u128, amount: u128) {
+        let paid_by = self.step.body.paid_by;
+        let Transfer { credit_account_id: payee_id, code, .. } = item.sources[0];
+        if let Some(payer_id) = paid_by.filter(|payer_id| *payer_id != payee_id) {
+            let transfer = self.movement(payer_id, payee_id, amount, code);
+            self.legs.push(DraftLeg { item: item.name, role: LegRole::Split, transfer });
+        }
+
         let returned_before = returned_by_leg(item, refunded);
         let returned_after = returned_by_leg(item, refunded + amount);
         for (before, after) in returned_before.iter().zip(&returned_after) {
-            if after.amount > before.amount {
-                let original = before.original;
-                let role = original.leg.expect("a step books only legs").role;
+            let original = before.original;
+            let role = original.leg.expect("a step books only legs").role;
+            let keeps_its_share = role == LegRole::Split && paid_by.is_some();
+            if after.amount > before.amount && !keeps_its_share {
                 let amount = after.amount - before.amount;
                 let transfer = Transfer { pending_id: original.id, flags: tf::REFUND, amount, ..swapped(*original) };
                 self.legs.push(DraftLeg { item: item.name, role, transfer });

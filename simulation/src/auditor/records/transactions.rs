@@ -125,6 +125,8 @@ pub fn steps_time_ns(steps: &[Step]) -> u64 {
 pub struct Body {
     pub action: Action,
     pub effective_at: Option<u64>,
+    /// The account that pays for a refund.
+    pub paid_by: Option<u128>,
     pub text: Text,
 }
 

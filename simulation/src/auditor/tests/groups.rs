@@ -7,7 +7,7 @@ use crate::{
 };
 
 fn step(name: Name, action: Action) -> Step {
-    let body = Body { action, effective_at: None, text: Text::default() };
+    let body = Body { action, effective_at: None, paid_by: None, text: Text::default() };
     Step { include_legs: true, ..labelled_step(TransactionId { ledger: 1, name }, 1, body) }
 }
 

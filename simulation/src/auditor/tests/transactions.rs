@@ -6,7 +6,7 @@ use crate::auditor::codes::step as sc;
 const ID: TransactionId = TransactionId { ledger: 1, name: 17 };
 
 fn step(action: Action) -> Step {
-    let body = Body { action, effective_at: None, text: Text::default() };
+    let body = Body { action, effective_at: None, paid_by: None, text: Text::default() };
     Step {
         transaction: ID,
         attempt: 1,

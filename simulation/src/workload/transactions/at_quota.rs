@@ -55,7 +55,7 @@ impl Generator {
     fn hold_from_bank(&mut self, sources_count: usize, timeout: u32) -> Step {
         let id = TransactionId { ledger: LEDGER, ..self.new_transaction() };
         let action = Action::Hold { items: vec![self.items(id).paid_by_bank(sources_count)], timeout };
-        labelled_step(id, 1, Body { action, effective_at: None, text: Text::default() })
+        labelled_step(id, 1, Body { action, effective_at: None, paid_by: None, text: Text::default() })
     }
 
     fn transfer_from_bank(&mut self) -> Transfer {
