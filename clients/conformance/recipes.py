@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the pages of docs/guides/recipes and docs/concepts on real clusters: `recipes.py [PAGE…]`, such as `refund.md`.
+"""Runs the pages of docs/guides/recipes and docs/concepts on real clusters: `recipes.py [refund.md …]`.
 
 A page's `toml`, `sh` and `python` blocks are a program of their own. The rows of a page's tables of postings must be
 among the transfers that the page books, in the same order.
