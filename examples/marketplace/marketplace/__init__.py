@@ -1,0 +1,1 @@
+"""A food delivery marketplace that pays through Jangbu, and keeps its orders in PostgreSQL."""

@@ -1,0 +1,63 @@
+"""Resends every request after a restore of the ledger, while writes are suspended. It is safe to repeat.
+
+The only argument is the payment provider's list of charges, as CSV with the columns id, customer and cents.
+"""
+
+import csv
+import sys
+from collections.abc import Iterable, Iterator
+
+from jangbu import Ledger
+from psycopg.rows import DictRow
+
+from . import books, database, outbox
+from .database import Database
+
+
+def rebook_orders(db: Database, eur: Ledger) -> Iterator[str]:
+    """Yields each failure. The oldest order comes first, because its refund may have paid for a later order."""
+    query = "SELECT id, customer, restaurant, food, delivery, promo, state FROM orders ORDER BY placed_at"
+    for row in db.execute(query):
+        saved_state = row.pop("state")
+        order = books.Order(**row)
+        if saved_state in ("voided", "expired"):
+            eur.void(order.id)
+            continue
+
+        # If an earlier run was declined, for example because a charge was missing, the hold needs a new attempt.
+        refusal = eur.get_refusal(order.id)
+        attempt = refusal.next_attempt if refusal and refusal.next_attempt else 1
+        state = books.place(eur, order, attempt)
+        if state not in ("held", "posted"):
+            yield f"{order.id}: {state}"
+            continue
+
+        steps = db.execute("SELECT * FROM outbox WHERE order_id = %s ORDER BY position", [order.id]).fetchall()
+        yield from resend(eur, steps)
+        if saved_state == "posted" and books.state_or_void(eur, order.id) != "posted":
+            yield f"{order.id}: not captured"
+
+
+def resend(eur: Ledger, outbox_rows: Iterable[DictRow]) -> Iterator[str]:
+    """Yields each failure. A step that was refused isn't sent again, because it could now be booked."""
+    for row in outbox_rows:
+        if row["outcome"] in ("booked", "pending") and (outcome := outbox.send(eur, row)) != "booked":
+            yield f"{row['id']}: {outcome}"
+
+
+def main(charges_path: str) -> None:
+    eur = books.connect()
+    with open(charges_path, newline="") as charges, database.connect() as db:
+        for charge in csv.DictReader(charges):
+            books.top_up(eur, charge["id"], charge["customer"], int(charge["cents"]))
+        grants = db.execute("SELECT * FROM outbox WHERE step = 'grant' ORDER BY position")
+        failures = [*resend(eur, grants), *rebook_orders(db, eur)]
+        db.execute("UPDATE follower SET cursor = '0-0'")
+    if failures:
+        sys.exit("failed to rebook:\n" + "\n".join(failures))
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit("usage: python -m marketplace.rebook CHARGES.csv")
+    main(sys.argv[1])
