@@ -43,6 +43,7 @@ CLUSTER = ["jangbu", "jangbud"]
 POSTGRESQL = ["postgres", "openssl", "setpriv"]
 NEEDS = {
     "clients/python/tests": Needs("python", [], ["openssl"]),
+    "examples/marketplace/tests": Needs("marketplace", CLUSTER, POSTGRESQL),
     "ops/deploy/tests": Needs("deploy", [], ["helm"]),
     "ops/migrate/tests": Needs("migration", CLUSTER, [*POSTGRESQL, "pgbouncer"]),
     "services/fraud/tests": Needs("fraud", [*CLUSTER, "jangbu-fraud", "jangbu-vouchers"], ["faketime", "taskset"]),

@@ -41,6 +41,7 @@ java        spare     3        1      clients/java clients/conformance clients/t
 go          spare     3        2      clients/go clients/conformance clients/test.sh tests/released
 http        spare     2        1      node/src/api clients docs/guides/recipes docs/concepts ops/deploy/nginx tests/fixtures
 ecosystems  spare     3        4      node/src/api/http/openapi.json clients
+marketplace spare     2        1      examples/marketplace clients/python docs/concepts/system-design.md tests/python
 publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md docs/operating/rebooking.md docs/operating/incorrect-payments.md
 tlog        spare     1        1      services/tlog docs/guides/transparency-log.md
 fraud       spare     2        1      services/fraud docs/guides/fraud.md
@@ -182,6 +183,11 @@ suite_ecosystems() {
     stage "one example in seven forms" clients/test.sh --example
     stage "generated clients for PHP and Ruby" clients/test.sh --generated
     stage "the TypeScript package" clients/typescript/test/package.sh
+}
+
+suite_marketplace() {
+    build_for "all programs" --bins
+    stage "the marketplace example" test_marketplace
 }
 
 suite_publisher() {
@@ -329,6 +335,12 @@ test_network() {
     python_tests tests/network
 }
 
+test_marketplace() {
+    need openssl setpriv:util-linux
+    use_tools postgres:postgresql
+    python_tests examples/marketplace
+}
+
 test_publisher() {
     need openssl jq kcat ps:procps setpriv:util-linux
     need_unpacked nats-server
@@ -383,6 +395,7 @@ lint_python() {
     ruff check --no-cache
     ruff format --no-cache --check
     mypy --cache-dir /dev/null --config-file clients/python/pyproject.toml clients/python/src clients/generate
+    MYPYPATH=clients/python/src mypy --cache-dir /dev/null --strict examples/marketplace/marketplace
 }
 
 lint_shell() {
