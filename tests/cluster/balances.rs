@@ -97,7 +97,12 @@ async fn write(client: Client, mut model: Model, posted_at: watch::Sender<u64>) 
 #[tokio::test(flavor = "multi_thread")]
 async fn balances_as_of_a_time_equal_the_sums_of_the_transfers_under_concurrent_writes() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
-    let config = ClientConfig { transport: cluster.transport(), deadline: DEADLINE, ..ClientConfig::default() };
+    let config = ClientConfig {
+        transport: cluster.transport(),
+        deadline: DEADLINE,
+        learns_cluster_id: true,
+        ..ClientConfig::default()
+    };
     let client = Client::connect([cluster.node(1).addresses.client.clone()], config).unwrap();
     let mut model = Model::default();
     let imported = |id: u128| Account { flags: AccountFlags::IMPORTED, timestamp: id as u64, ..account(id) };

@@ -127,7 +127,12 @@ async fn a_suspended_certificate_or_token_is_refused_on_its_open_streams() {
 
     for (identity, transport) in callers {
         // The library sends its payments on one stream, which stays open.
-        let config = ClientConfig { transport, deadline: Duration::from_secs(2), ..ClientConfig::default() };
+        let config = ClientConfig {
+            transport,
+            deadline: Duration::from_secs(2),
+            learns_cluster_id: true,
+            ..ClientConfig::default()
+        };
         let client = Client::connect([&cluster.node(1).addresses.client], config).unwrap();
         until_ok("the client pays", async || client.create_transfers(&[payment(1)]).await).await;
 

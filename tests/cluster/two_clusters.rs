@@ -13,7 +13,12 @@ async fn a_retry_is_not_booked_in_another_cluster_and_the_error_says_what_to_do(
     open_accounts(&foreign, 1).await;
     let [own_address, foreign_address] = [&own, &foreign].map(|cluster| cluster.node(1).addresses.client.clone());
     let own_id = ClusterId(own.status(1).await.cluster_id[..].try_into().expect("a cluster id has 16 bytes"));
-    let config = ClientConfig { transport: own.transport(), deadline: DEADLINE, ..ClientConfig::default() };
+    let config = ClientConfig {
+        transport: own.transport(),
+        deadline: DEADLINE,
+        learns_cluster_id: true,
+        ..ClientConfig::default()
+    };
 
     // A client that is given its cluster's id passes over the foreign node, although that is its first.
     let told = ClientConfig { cluster_id: Some(own_id), ..config.clone() };

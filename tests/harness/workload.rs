@@ -211,7 +211,7 @@ impl Latencies {
 pub fn library_client(cluster: &Cluster, nodes: &[u64], deadline: Duration) -> Client {
     let endpoints: Vec<String> = nodes.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
     let transport = transport(cluster.certs.as_ref(), Principal::Service);
-    let config = ClientConfig { deadline, transport, ..ClientConfig::default() };
+    let config = ClientConfig { deadline, transport, learns_cluster_id: true, ..ClientConfig::default() };
     Client::connect(endpoints, config).expect("the harness made these addresses")
 }
 

@@ -4,6 +4,7 @@ mod wallet;
 
 use std::{collections::HashMap, fs, process::Command};
 
+use jangbu_client::ClusterId;
 use jangbu_tests::{Certs, Cluster, Ended, Settings, jangbud};
 
 const EXAMPLE: &str = include_str!("jangbud.toml");
@@ -12,7 +13,9 @@ const EXAMPLE: &str = include_str!("jangbud.toml");
 async fn the_released_rust_program_still_works() {
     let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
     // The command `transaction` gets a writer's certificate, which the program needs too.
-    let environment: HashMap<_, _> = cluster.environment(&cluster.ids(), &["transaction"]).into_iter().collect();
+    let mut environment: HashMap<_, _> = cluster.environment(&cluster.ids(), &["transaction"]).into_iter().collect();
+    let cluster_id = ClusterId(cluster.status(1).await.cluster_id[..].try_into().expect("a cluster id has 16 bytes"));
+    environment.insert("JANGBU_CLUSTER_ID", cluster_id.to_string());
     wallet::run(&environment).await.expect("the program succeeds");
 }
 

@@ -17,7 +17,8 @@ pub(crate) async fn run(env: &HashMap<&str, String>) -> Result<(), Box<dyn Error
     let own = CertificateFiles { certificate: path("JANGBU_CERT"), key: path("JANGBU_KEY") };
     let files = TlsFiles { ca: path("JANGBU_CA"), own: Some(own) };
     let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
-    let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
+    let cluster_id = Some(env["JANGBU_CLUSTER_ID"].parse()?);
+    let config = ClientConfig { cluster_id, transport: Arc::new(tls), ..ClientConfig::default() };
     let client = Client::connect(env["JANGBU_GRPC_ENDPOINTS"].split(','), config)?;
 
     let bank = account_id(SECRET, LEDGER, "bank")?;

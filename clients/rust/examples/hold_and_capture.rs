@@ -1,38 +1,24 @@
-// Holds an amount for an hour, captures a part, and keeps the rest reserved. Run `pay` before: it opens the accounts.
-use std::{env, sync::Arc};
-
+// Holds an amount for an hour, captures a part, and keeps the rest reserved. Run `pay` first: it tops up the wallet.
 use jangbu_client::{
-    AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, Item, ItemAmount, Selection, Source, Steps,
-    TcpTransport, TlsCredentials, TlsFiles, TlsTransport,
+    Client, Selection,
+    named::{Action, Item},
 };
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let own = CertificateFiles { certificate: env::var("JANGBU_CERT")?.into(), key: env::var("JANGBU_KEY")?.into() };
-    let files = TlsFiles { ca: env::var("JANGBU_CA")?.into(), own: Some(own) };
-    let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
-    let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
-    let client = Client::connect(env::args().skip(1), config)?;
+    let client = Client::from_env()?;
+    let eur = client.ledger("eur");
+    let food = |amount| Item::new("food", amount).from("wallet:alice").to("restaurant:luigi");
 
-    let ordered = Item {
-        name: "coffee".parse()?,
-        amount: ItemAmount::Exactly(Amount(50_000)),
-        code: Some(1),
-        sources: vec![Source::new(AccountId(1))],
-        to: Some(AccountId(2)),
-        splits: Vec::new(),
-    };
-    let delivered = Item { amount: ItemAmount::Exactly(Amount(30_000)), sources: Vec::new(), ..ordered.clone() };
-    let rest = Item { amount: ItemAmount::Exactly(Amount(20_000)), ..ordered.clone() };
-
-    client.transactions(700).hold("order-1043:1", [ordered], 3_600).await?;
+    // A hold succeeds only while its money is reserved, so a second run stops here with `AlreadyBooked`.
+    eur.hold("order:18:1", [food(2_000)], 3_600).await?;
     println!("held");
 
     // A capture releases what it doesn't use. Linked to it, the new hold takes that money before any other payment can.
-    let steps = Steps::new(700);
-    let capture = steps.capture("order-1043:1", Selection::Listed(vec![delivered]))?;
-    let hold = steps.hold("order-1043:2", [rest], 3_600)?;
-    client.together([capture, hold]).await?;
+    let delivered = Selection::Listed(vec![Item::new("food", 1_500)]);
+    let capture = eur.step("order:18:1", Action::Capture { items: delivered })?;
+    let hold = eur.step("order:18:2", Action::Hold { items: vec![food(500)], timeout: 3_600 })?;
+    client.together_named([capture, hold]).await?;
     println!("captured a part");
     Ok(())
 }

@@ -1,43 +1,26 @@
-// Opens two accounts and pays from one to the other.
+// Tops up a wallet and pays for an order, in the ledger that `eur.toml` declares.
 //
 //     jangbu dev start
-//     jangbu cert client shop --roles writer --ledgers 700 --dir jangbu-dev/certs
-//     export JANGBU_CA=jangbu-dev/certs/client-authority.crt
-//     export JANGBU_CERT=jangbu-dev/certs/client-shop.crt JANGBU_KEY=jangbu-dev/certs/client-shop.key
-//     cargo run --release -p jangbu-client --example pay -- HOST:PORT…
-//
-// The arguments are the nodes' client ports, as `jangbu cluster status` shows them.
-use std::{env, sync::Arc};
-
+//     eval "$(jangbu dev env)"
+//     jangbu ledger apply clients/rust/examples/eur.toml
+//     cargo run --release -p jangbu-client --example pay
 use jangbu_client::{
-    Account, AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, Item, ItemAmount, Source,
-    StepError, TcpTransport, TlsCredentials, TlsFiles, TlsTransport,
+    Client, StepError,
+    named::{Error, Item, Split},
 };
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let own = CertificateFiles { certificate: env::var("JANGBU_CERT")?.into(), key: env::var("JANGBU_KEY")?.into() };
-    let files = TlsFiles { ca: env::var("JANGBU_CA")?.into(), own: Some(own) };
-    let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
-    let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
-    let client = Client::connect(env::args().skip(1), config)?;
+async fn main() -> Result<(), Error> {
+    let eur = Client::from_env()?.ledger("eur");
+    eur.pay("top-up-1", [Item::new("", 5_000).from("bank").to("wallet:alice")]).await?;
 
-    let account = |id| Account { id: AccountId(id), ledger: 700, code: 1, ..Account::default() };
-    client.create_accounts(&[account(1), account(2)]).await?;
-
-    let coffee = Item {
-        name: "coffee".parse()?,
-        amount: ItemAmount::Exactly(Amount(5_000)),
-        code: Some(1),
-        sources: vec![Source::new(AccountId(1))],
-        to: Some(AccountId(2)),
-        splits: Vec::new(),
-    };
+    let fee = Split::share("fees", 10, 100).kind("fee");
+    let meal = Item::new("food", 1_200).from("wallet:alice").to("restaurant:luigi").split(fee);
     // The id is your own. A second run finds the order paid, and moves no money.
-    match client.transactions(700).pay("order-1042", [coffee]).await {
+    match eur.pay("order:17", [meal]).await {
         Ok(_) => println!("paid"),
-        Err(StepError::Refused { cause, .. }) => println!("refused: {cause}"),
-        Err(error) => return Err(error.into()),
+        Err(Error { error: StepError::Refused { cause, .. }, .. }) => println!("refused: {cause}"),
+        Err(error) => return Err(error),
     }
     Ok(())
 }

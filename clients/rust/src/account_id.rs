@@ -6,6 +6,7 @@
 use aws_lc_rs::hmac;
 use jangbu_ledger::AccountId;
 use jangbu_proto::Malformed;
+use unicode_normalization::is_nfc;
 
 /// This prefix keeps the ids apart from anything else that the application derives from the same secret.
 const DOMAIN: &[u8] = b"jangbu account id v1\0";
@@ -18,7 +19,20 @@ const SECRET_BYTES_MIN: usize = 16;
 ///
 /// Ids are unique across the cluster, and the secret prevents other tenants from claiming an id first. The secret must
 /// contain at least 16 random bytes and must never change, because a different secret produces different ids.
+///
+/// The key must be in Unicode form NFC, because two spellings that look the same would otherwise be two accounts.
 pub fn account_id(secret: &[u8], ledger: u32, key: &str) -> Result<AccountId, Malformed> {
+    if !is_nfc(key) {
+        let reason = "must be in Unicode form NFC: normalize new keys; to reach an account that was created with this \
+                      key, use account_id_unchecked";
+        return Err(Malformed::new("key", reason));
+    }
+    account_id_unchecked(secret, ledger, key)
+}
+
+/// Derives an id like [`account_id()`], but also accepts a key that isn't in Unicode form NFC. Use it only to reach an
+/// account that was created with such a key.
+pub fn account_id_unchecked(secret: &[u8], ledger: u32, key: &str) -> Result<AccountId, Malformed> {
     if secret.len() < SECRET_BYTES_MIN {
         return Err(Malformed::new("secret", format!("must be at least {SECRET_BYTES_MIN} bytes long")));
     }
@@ -50,6 +64,14 @@ mod tests {
         ] {
             assert_eq!(account_id(SECRET, ledger, key), Ok(AccountId(id)), "{key} in ledger {ledger}");
         }
+    }
+
+    #[test]
+    fn a_decomposed_key_is_refused_but_its_account_can_be_reached() {
+        let decomposed = "Jose\u{301}";
+        assert_eq!(account_id(SECRET, 978, decomposed).unwrap_err().field, "key");
+        let id = AccountId(0x9140_23ad_4af3_0cae_c744_20f3_9440_a09f);
+        assert_eq!(account_id_unchecked(SECRET, 978, decomposed), Ok(id));
     }
 
     #[test]

@@ -37,6 +37,7 @@ use crate::{
     cluster_pin::ClusterPin,
     endpoints::{Endpoint, Endpoints},
     environment::{Clock, Entropy, system_clock, system_entropy},
+    error::EARLIER_ATTEMPT,
     headers::Headers,
     observer::{AttemptHook, Observer},
     read_endpoints::ReadEndpoints,
@@ -64,12 +65,18 @@ pub struct ClientConfig {
     /// * With fewer than 3 attempts, the client tries only one node at a time, so an unresponsive node can use up the
     ///   entire deadline.
     pub attempts_max: u32,
-    /// The cluster that the client is allowed to use. With `None`, the client adopts the cluster of the first node that
-    /// responds, which adds one round trip to the first call.
+    /// The cluster that the client is allowed to use. With `None`, the client reads the id from `JANGBU_CLUSTER_ID`.
+    /// Without either, it can read from any cluster, and every write fails with [`ClientError::InvalidRequest`].
     ///
     /// The cluster is fixed for the lifetime of the client. A node in a different cluster refuses the call, and the
     /// client tries the next node. A restored cluster has a new id, so it requires a new client.
     pub cluster_id: Option<ClusterId>,
+    /// Whether a client without a [`cluster_id`](Self::cluster_id) adopts the cluster of the first node that responds,
+    /// instead of reading `JANGBU_CLUSTER_ID`. Disabled by default.
+    ///
+    /// This setting is for tools and tests. If an application used it, a restart could take it to a restored copy of
+    /// its cluster, where a retried payment would be booked a second time.
+    pub learns_cluster_id: bool,
     /// The consistency level for reads. The default is linearizable.
     pub consistency: Consistency,
     /// The addresses of read replicas, or of a load balancer in front of them, as `host:port`. Empty by default.
@@ -78,7 +85,7 @@ pub struct ClientConfig {
     /// * After any error, or 250 ms without a reply, the read falls back to the voters. This doesn't count as an
     ///   attempt.
     /// * Writes, [`Client::resolve`], [`Client::lookup_refusals`] and event streams use only the voters. So do all
-    ///   other calls until the cluster id is known.
+    ///   other calls while the client is [learning](Self::learns_cluster_id) the cluster id.
     pub read_endpoints: Vec<String>,
     /// The bearer token for the read endpoints. Grant it only the `reader` role, because a replica could replay it.
     ///
@@ -116,6 +123,7 @@ impl Default for ClientConfig {
             // This allows an attempt at each node of a small cluster, and one more after an election.
             attempts_max: 4,
             cluster_id: None,
+            learns_cluster_id: false,
             consistency: Consistency::Linearizable,
             read_endpoints: Vec::new(),
             read_token: None,
@@ -159,6 +167,7 @@ pub struct Client {
 
 /// The state that all clones of a client share.
 struct Shared {
+    cluster: ClusterPin,
     retrier: Retrier,
     read_endpoints: ReadEndpoints,
     /// The batcher for calls that only post or void pending transfers. Nodes admit these calls first.
@@ -212,21 +221,32 @@ impl Client {
     /// first endpoint is preferred. Connections are opened lazily.
     ///
     /// Fails with [`ClientError::InvalidRequest`] if the list is empty, if an endpoint isn't a valid address, if a
-    /// setting is out of range, or if [`ClientConfig::read_token`] is required but missing.
+    /// setting is out of range, if `JANGBU_CLUSTER_ID` is malformed, or if [`ClientConfig::read_token`] is required but
+    /// missing.
     pub fn connect(
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
+    ) -> Result<Self, ClientError> {
+        let cluster = ClusterPin::new(&config)?;
+        Self::connect_to(endpoints, config, cluster)
+    }
+
+    /// Creates a client that keeps to `cluster`. It doesn't read the environment.
+    pub(crate) fn connect_to(
+        endpoints: impl IntoIterator<Item = impl Into<String>>,
+        config: ClientConfig,
+        cluster: ClusterPin,
     ) -> Result<Self, ClientError> {
         let batches_max = config.batches_max;
         if !(1..=1_000).contains(&batches_max) {
             return Err(ClientError::InvalidRequest(Malformed::new("batches_max", "must be between 1 and 1,000")));
         }
         let addresses = endpoints.into_iter().map(Into::into);
-        let cluster = ClusterPin::new(config.cluster_id);
         let read_endpoints = ReadEndpoints::new(&config, &cluster).map_err(ClientError::InvalidRequest)?;
         let endpoints = Endpoints::new(addresses, &config.transport, config.http2, &cluster)
             .map_err(ClientError::InvalidRequest)?;
         let shared = Shared {
+            cluster,
             retrier: Retrier::new(endpoints, config.entropy.clone()),
             read_endpoints,
             posts_and_voids: Batcher::new(Kind::PostOrVoid, batches_max),
@@ -406,6 +426,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.shared.cluster.check_write()?;
         let mut observer = self.observer(method);
         let attempt = |node: Arc<Endpoint>, limit| observer.observe(&node, send(node.clone(), limit));
         let reply = self.shared.retrier.call(self.retry_policy(), kind, attempt).await;
@@ -784,7 +805,7 @@ fn check_admitted<S: CreateStatus>(
     let Some(limit) = results.iter().find_map(limit_of) else { return Ok(reply.value) };
     let error = ClientError::at_limit(limit);
     if reply.in_doubt || timer.is_in_doubt() {
-        return Err(ClientError::OutcomeUnknown { ids: ids(), message: error.to_string() });
+        return Err(ClientError::in_doubt(ids(), EARLIER_ATTEMPT, &error));
     }
     if is_all_at_limit(results) { Err(error) } else { Ok(reply.value) }
 }

@@ -10,6 +10,9 @@ use jangbu_proto::{
     reason::{LOW_DISK_SPACE, QUOTA_EXCEEDED, WRONG_CLUSTER},
 };
 
+/// Describes an attempt with an unknown outcome whose own error is no longer known.
+pub(crate) const EARLIER_ATTEMPT: &str = "an earlier attempt may have taken effect";
+
 /// The reason why a call failed, and whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
@@ -62,6 +65,18 @@ impl ClientError {
 
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::Unavailable { reason: String::new(), message: message.into() }
+    }
+
+    /// Returns the error of a write in doubt. `doubt` describes the attempt that may have taken effect.
+    ///
+    /// The message of the `last` error is never quoted, because it may say that nothing was done. If that error needs
+    /// an operator's attention, its reason is added.
+    pub(crate) fn in_doubt(ids: Vec<u128>, doubt: &str, last: &ClientError) -> Self {
+        let message = match last {
+            Self::NotAllowed { reason, .. } if !reason.is_empty() => format!("{doubt}; a retry failed with {reason}"),
+            _ => doubt.to_owned(),
+        };
+        Self::OutcomeUnknown { ids, message }
     }
 
     /// Returns the error for events that weren't admitted because the cluster has reached a limit. `reason` is one of

@@ -241,6 +241,7 @@ impl Cluster {
             *state ^ (*state >> 33)
         };
         ClientConfig {
+            learns_cluster_id: true,
             transport: Arc::new(self.network.clone()),
             clock: Arc::new(|| 1_700_000_000_000_000_000),
             entropy: Arc::new(entropy),

@@ -1,6 +1,6 @@
 //! Configures a client from the environment variables that the `jangbu` command reads.
 
-use std::{env, fmt::Display, sync::Arc};
+use std::{env, fmt::Display, fs, sync::Arc};
 
 use jangbu_proto::{Malformed, cluster_id::ClusterId};
 
@@ -15,7 +15,7 @@ impl Client {
     /// | variable | meaning |
     /// |---|---|
     /// | `JANGBU_GRPC_ENDPOINTS` | the nodes' client addresses, separated by commas; required |
-    /// | `JANGBU_CLUSTER_ID` | [`ClientConfig::cluster_id`] |
+    /// | `JANGBU_CLUSTER_ID` | [`ClientConfig::cluster_id`]; required for writes |
     /// | `JANGBU_CA` | the CA that signed the nodes' certificates; without it, connections are unencrypted |
     /// | `JANGBU_CERT`, `JANGBU_KEY` | the client's certificate and its key |
     /// | `JANGBU_TOKEN_FILE` | a file with an API token or a JWT |
@@ -26,26 +26,25 @@ impl Client {
             return Err(invalid("JANGBU_GRPC_ENDPOINTS", "is not set"));
         };
         let transport = transport()?;
-        let cluster_id = cluster_id(variable)?;
-        let config = ClientConfig { transport, cluster_id, ..ClientConfig::default() };
+        let config = ClientConfig { transport, ..ClientConfig::default() };
         Client::connect(endpoints.split(',').map(str::trim), config)
     }
 }
 
 /// Reads the cluster's id through `variable`, because a test can't safely change the environment of its own process.
-fn cluster_id(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClusterId>, ClientError> {
+pub(crate) fn cluster_id(variable: impl Fn(&str) -> Option<String>) -> Result<Option<ClusterId>, ClientError> {
     let Some(text) = variable("JANGBU_CLUSTER_ID") else { return Ok(None) };
     text.parse::<ClusterId>().map(Some).map_err(|error| invalid("JANGBU_CLUSTER_ID", error))
 }
 
 fn transport() -> Result<Arc<dyn Transport>, ClientError> {
-    let own = match (variable("JANGBU_CERT"), variable("JANGBU_KEY")) {
+    let own = match (file("JANGBU_CERT", variable)?, file("JANGBU_KEY", variable)?) {
         (Some(certificate), Some(key)) => Some(CertificateFiles { certificate: certificate.into(), key: key.into() }),
         (None, None) => None,
         _ => return Err(invalid("JANGBU_CERT", "must be set together with JANGBU_KEY")),
     };
-    let token_file = variable("JANGBU_TOKEN_FILE");
-    let Some(ca) = variable("JANGBU_CA") else {
+    let token_file = file("JANGBU_TOKEN_FILE", variable)?;
+    let Some(ca) = file("JANGBU_CA", variable)? else {
         if own.is_some() || token_file.is_some() {
             return Err(invalid("JANGBU_CA", "is required with a certificate or a token"));
         }
@@ -61,7 +60,17 @@ fn transport() -> Result<Arc<dyn Transport>, ClientError> {
     Ok(Arc::new(tls))
 }
 
-fn variable(name: &str) -> Option<String> {
+/// Returns the path in a variable, if it is set. The error doesn't repeat the value, which may be a token or a private
+/// key that was set in place of a path.
+fn file(name: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Option<String>, ClientError> {
+    let Some(path) = variable(name) else { return Ok(None) };
+    match fs::metadata(&path) {
+        Ok(_) => Ok(Some(path)),
+        Err(error) => Err(invalid(name, format!("must be the path of a file: {error}"))),
+    }
+}
+
+pub(crate) fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
@@ -81,5 +90,12 @@ mod tests {
 
         let error = read("invalid").unwrap_err();
         assert!(matches!(error, ClientError::InvalidRequest(malformed) if malformed.field == "JANGBU_CLUSTER_ID"));
+    }
+
+    #[test]
+    fn a_token_in_place_of_a_path_is_not_repeated() {
+        let error = file("JANGBU_TOKEN_FILE", |_| Some("jangbu.shop.hunter2".to_owned())).unwrap_err();
+        let printed = format!("{error} {error:?}");
+        assert!(printed.contains("JANGBU_TOKEN_FILE") && !printed.contains("hunter2"), "{printed}");
     }
 }

@@ -4,8 +4,8 @@
 #![doc = include_str!("../examples/pay.rs")]
 //! ```
 //!
-//! The `examples/` directory also contains `hold_and_capture.rs` and `resolve_unknown_outcome.rs`. Without a
-//! [`TlsTransport`] in [`ClientConfig::transport`], connections are unencrypted.
+//! The `examples/` directory also contains `hold_and_capture.rs`, `refund.rs` and `resolve_unknown_outcome.rs`. Without
+//! a [`TlsTransport`] in [`ClientConfig::transport`], connections are unencrypted.
 //!
 //! | | |
 //! |---|---|
@@ -28,7 +28,7 @@
 //! * A retry has the same ids and the same content, byte for byte.
 //! * Every error indicates what the caller can do, and whether the request may have taken effect. If it may have, the
 //!   error is [`ClientError::OutcomeUnknown`].
-//! * All calls from a client go to the same cluster, regardless of its endpoints ([`ClientConfig::cluster_id`]).
+//! * All writes from a client go to the same cluster, regardless of its endpoints ([`ClientConfig::cluster_id`]).
 //! * Retries are limited, use randomised delays, and increase the number of requests by at most a tenth in the long
 //!   run. While all nodes are slow, at most one request in thirty is hedged to a second node.
 //! * While a node is refusing calls because of overload, the client limits its calls to the rate the node requests.
@@ -57,7 +57,7 @@ mod retry_timer;
 mod session;
 mod transactions;
 
-pub use account_id::account_id;
+pub use account_id::{account_id, account_id_unchecked};
 pub use client::{Client, ClientConfig, Created, EventStream, Pages, Read, Resolution, has_gaps};
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
@@ -89,4 +89,4 @@ pub use observer::{AttemptHook, AttemptOutcome, AttemptReport};
 pub use page::{Page, Timestamped};
 pub use retry_timer::RetryTimer;
 pub use session::SessionToken;
-pub use transactions::{GroupError, StepError, Steps, Transactions};
+pub use transactions::{BookedEarlier, GroupError, StepError, Steps, Transactions};

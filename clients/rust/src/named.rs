@@ -1,8 +1,6 @@
 //! Transactions in declared ledgers, whose accounts and kinds of transfer have names.
 //!
-//! ```no_run
-#![doc = include_str!("../examples/pay_by_name.rs")]
-//! ```
+//! The [crate's example](crate) pays by name.
 //!
 //! The node resolves the names, and opens the accounts that a step uses for the first time. A named step and its
 //! numeric form are the same step, so each is a retry of the other. Amounts are always in minor units.

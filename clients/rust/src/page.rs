@@ -1,6 +1,7 @@
 //! A page of a query's results, and the filter that reads the next one.
 
 use jangbu_ledger::{Account, AccountBalance, AccountFilter, Balances, QueryFilter, TIMESTAMP_MAX, Transfer};
+use jangbu_proto::statement::Line;
 
 /// The transfers or balances that match a filter, up to its limit.
 ///
@@ -73,6 +74,12 @@ impl Timestamped for Transfer {
 }
 
 impl Timestamped for AccountBalance {
+    fn timestamp(&self) -> u64 {
+        self.timestamp
+    }
+}
+
+impl Timestamped for Line {
     fn timestamp(&self) -> u64 {
         self.timestamp
     }

@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * A read makes at most one short attempt here. The attempt costs no retry, and its error never reaches the caller.
-//! * The cluster's id is never learnt here, and nothing is sent before the id is known.
+//! * The cluster's id is never learnt here, and nothing is sent while the client waits to learn it.
 //! * The client's own token is never sent here, because a replica could replay it at a voter.
 //!
 //! Not here: the call to the voters that follows a failure (`client`), and a replica's log index (`session`).
@@ -144,7 +144,7 @@ impl ReadEndpoints {
         }
         let turn = self.next_turn.fetch_add(1, Ordering::Relaxed);
         let connection = &self.connections[turn % self.connections.len()];
-        let is_usable = connection.endpoint.cluster.is_known() && *connection.avoided_until() <= Instant::now();
+        let is_usable = !connection.endpoint.cluster.is_learning() && *connection.avoided_until() <= Instant::now();
         is_usable.then_some(connection)
     }
 

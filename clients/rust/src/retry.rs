@@ -108,6 +108,8 @@ pub(crate) struct FailedCall {
     error: ClientError,
     /// Whether any attempt may have been carried out.
     in_doubt: bool,
+    /// What became of the latest attempt that may have been carried out.
+    doubt: String,
 }
 
 impl FailedCall {
@@ -118,7 +120,7 @@ impl FailedCall {
     /// Returns the error of a write: an unknown outcome if any attempt may have been carried out, else the last error.
     pub(crate) fn write_error(self, ids: impl FnOnce() -> Vec<u128>) -> ClientError {
         if self.in_doubt {
-            ClientError::OutcomeUnknown { ids: ids(), message: message_of(&self.error) }
+            ClientError::in_doubt(ids(), &self.doubt, &self.error)
         } else {
             self.error
         }
@@ -159,6 +161,8 @@ struct Call<F> {
     retry_node: Option<usize>,
     /// The error of the latest attempt that has failed.
     last_error: Option<ClientError>,
+    /// What became of the latest attempt that may have been carried out. It is empty if there is no such attempt.
+    doubt: String,
     /// The latest refusal for overload.
     refusal: Option<FailedAttempt>,
     earlier_errors: EarlierErrors,
@@ -251,7 +255,7 @@ impl<F> Call<F> {
             ClientError::Unavailable { .. } => self.earlier_errors.explanation(self.attempts.in_doubt).unwrap_or(error),
             _ => error,
         };
-        FailedCall { error, in_doubt: self.attempts.maybe_done() }
+        FailedCall { error, in_doubt: self.attempts.maybe_done(), doubt: self.doubt.clone() }
     }
 }
 
@@ -292,6 +296,7 @@ impl Retrier {
             retry_at: None,
             retry_node: None,
             last_error: None,
+            doubt: String::new(),
             refusal: None,
             earlier_errors: EarlierErrors::default(),
         };
@@ -380,6 +385,9 @@ impl Retrier {
 
         let addresses: Vec<_> = silent.iter().map(|attempt| self.address(attempt)).collect();
         let silence = format!("no reply in time from {}", addresses.join(", "));
+        if !addresses.is_empty() {
+            call.doubt.clone_from(&silence);
+        }
         match call.last_error.take() {
             // A retry was due, and this task woke too late for it.
             Some(error) if addresses.is_empty() => error,
@@ -396,6 +404,13 @@ impl Retrier {
         let mut failure = classify(status);
         tracing::debug!(address, ?failure, "an attempt failed");
         call.earlier_errors.record(failure.error.clone().at(address));
+        if failure.maybe_done {
+            call.doubt = message_of(&failure.error.clone().at(address));
+        } else if failure.next == Next::Stop
+            && let Some(unanswered) = call.attempts.in_flight.last()
+        {
+            call.doubt = format!("no reply from {}", self.address(unanswered));
+        }
 
         let counted = call.count_failure(&failure);
         if Instant::now() >= call.deadline {

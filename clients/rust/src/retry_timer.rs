@@ -27,14 +27,21 @@ pub struct RetryTimer {
     started_at: Instant,
     timeout: Duration,
     pause: Duration,
-    /// The ids of the write, once it has had an unknown outcome.
-    ids_in_doubt: Option<Vec<u128>>,
+    /// The latest unknown outcome of the write, if it has had one.
+    doubt: Option<Doubt>,
+}
+
+/// The fields of a [`ClientError::OutcomeUnknown`].
+#[derive(Debug)]
+struct Doubt {
+    ids: Vec<u128>,
+    message: String,
 }
 
 impl RetryTimer {
     /// Starts the timer. Call this before making the first call.
     pub fn start(timeout: Duration) -> Self {
-        Self { started_at: Instant::now(), timeout, pause: PAUSE, ids_in_doubt: None }
+        Self { started_at: Instant::now(), timeout, pause: PAUSE, doubt: None }
     }
 
     /// Sets the delay before the call is repeated. An overloaded node can request a longer delay.
@@ -53,7 +60,7 @@ impl RetryTimer {
         let mut pause = self.pause;
         match error {
             ClientError::Overloaded { retry_after, .. } => pause = pause.max(retry_after),
-            ClientError::OutcomeUnknown { ids, .. } => self.ids_in_doubt = Some(ids),
+            ClientError::OutcomeUnknown { ids, message } => self.doubt = Some(Doubt { ids, message }),
             _ => {}
         }
         sleep(pause).await;
@@ -62,16 +69,13 @@ impl RetryTimer {
 
     /// Returns whether an earlier call had an unknown outcome, and may therefore still take effect.
     pub fn is_in_doubt(&self) -> bool {
-        self.ids_in_doubt.is_some()
+        self.doubt.is_some()
     }
 
     /// Returns the last error, unless that error would hide an earlier unknown outcome.
     fn final_error(&self, last: ClientError) -> ClientError {
-        match &self.ids_in_doubt {
-            Some(ids) if last.nothing_was_done() => {
-                let message = format!("an earlier attempt may have taken effect; last error: {last}");
-                ClientError::OutcomeUnknown { ids: ids.clone(), message }
-            }
+        match &self.doubt {
+            Some(doubt) if last.nothing_was_done() => ClientError::in_doubt(doubt.ids.clone(), &doubt.message, &last),
             _ => last,
         }
     }
@@ -137,6 +141,18 @@ mod tests {
         let outcome = retrying_client(&cluster).create_transfers(&[payment(1, 15)]).await;
         assert!(matches!(&outcome, Err(ClientError::OutcomeUnknown { ids, .. }) if *ids == [1]), "{outcome:?}");
         assert_eq!(cluster.nodes[0].received().len(), 3, "only transient errors are retried");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unknown_outcome_quotes_only_the_attempt_in_doubt() {
+        let cluster = Cluster::start(1).await;
+        let refusal = reason::status(Code::FailedPrecondition, reason::QUOTA_EXCEEDED, "nothing was done");
+        for client in [cluster.client(), retrying_client(&cluster)] {
+            cluster.nodes[0].script([Act::Fail(unknown()), Act::Fail(no_leader()), Act::Fail(refusal.clone())]);
+            let message = client.create_transfers(&[payment(1, 15)]).await.unwrap_err().to_string();
+            assert!(message.contains("the leader is gone") && message.contains(reason::QUOTA_EXCEEDED), "{message}");
+            assert!(!message.contains("nothing was done"), "{message}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,12 +2,13 @@
 //!
 //! Invariants
 //! * A lone step that has moved money is never reported as refused.
-//! * A hold that has ended is never reported as a success, and a hold that isn't captured never as a payment.
+//! * A lone hold succeeds only if its money is reserved. A hold that isn't captured is never reported as a payment.
 //! * Only the caller raises a step's attempt.
 //!
 //! Not here: retries and batches (`client/steps.rs`), linked steps (`transactions/group.rs`), and the rules
 //! (`docs/reference/transactions.md`).
 
+mod booked_earlier;
 mod group;
 mod steps;
 
@@ -18,7 +19,7 @@ use jangbu_ledger::{
 use jangbu_proto::{Malformed, explain_result, explain_with_name};
 
 pub(crate) use self::group::check_group;
-pub use self::{group::GroupError, steps::Steps};
+pub use self::{booked_earlier::BookedEarlier, group::GroupError, steps::Steps};
 use crate::{Client, ClientError, named::LedgerRef};
 
 /// A handle for the transactions in one ledger. It is cheap to clone, and inherits the settings of the client that
@@ -88,13 +89,14 @@ pub enum StepError {
         state: Option<TransactionState>,
     },
 
-    /// The step was already booked by an earlier request with a different body. This is not a refusal, so don't ask the
-    /// payer to pay again. The result contains the amounts that were booked and the transaction's current state.
+    /// The step was already booked by an earlier request with a different body, or it is a hold that has already been
+    /// captured. This is not a refusal, so don't ask the payer to pay again. The result contains the amounts that were
+    /// booked and the transaction's current state.
     ///
     /// Use [`Transactions::get`] to find out what was paid: the amounts in the result may belong to a hold that was
     /// captured for a smaller amount.
-    #[error("the step was already booked by an earlier request with a different body")]
-    AlreadyBooked(Box<StepResult>),
+    #[error("{0}")]
+    AlreadyBooked(Box<BookedEarlier>),
 
     /// The transaction of this payment or hold has been voided or has expired. A new payment or hold requires a new id.
     #[error("the transaction is {}, so nothing is paid or reserved", .0.name())]
@@ -144,6 +146,9 @@ impl Transactions {
     }
 
     /// Reserves the funds for the items, which must not have splits. With a timeout of 0, the hold never expires.
+    ///
+    /// A repeated hold succeeds only while the funds are reserved. After a capture, it fails with
+    /// [`StepError::AlreadyBooked`]. After a void or an expiry, it fails with [`StepError::HoldEnded`].
     pub async fn hold(
         &self,
         transaction_id: &str,
@@ -249,8 +254,17 @@ impl Transactions {
 }
 
 impl StepError {
-    /// Converts `result` into the corresponding error for a step of this kind. Returns `None` if the step succeeded.
+    /// Converts `result` into the corresponding error for a lone step of this kind. Returns `None` if it succeeded.
     pub fn of(kind: StepKind, result: &StepResult) -> Option<StepError> {
+        let is_captured_hold = kind == StepKind::Hold && result.state == Some(TransactionState::Posted);
+        match StepError::in_group(kind, result) {
+            None if is_captured_hold => Some(StepError::already_booked(kind, result)),
+            error => error,
+        }
+    }
+
+    /// Converts the result of a group's step. A repeated group succeeds even if its hold has been captured since.
+    fn in_group(kind: StepKind, result: &StepResult) -> Option<StepError> {
         // Such a step may be booked, but its group has not succeeded, and never will.
         if result.status == StepStatus::StepAlreadyBooked {
             return Some(StepError::refusal_in(result));
@@ -274,7 +288,7 @@ impl StepError {
             return None;
         }
         if result.booked {
-            return Some(StepError::AlreadyBooked(Box::new(result.clone())));
+            return Some(StepError::already_booked(kind, result));
         }
         if let Some(limit) = crate::reason::of_not_admitted(result.status.code()) {
             return Some(StepError::Client(ClientError::at_limit(limit)));
@@ -290,6 +304,10 @@ impl StepError {
             }
             _ => self.to_string(),
         }
+    }
+
+    fn already_booked(kind: StepKind, result: &StepResult) -> StepError {
+        StepError::AlreadyBooked(Box::new(BookedEarlier { kind, result: result.clone() }))
     }
 
     fn refusal_in(result: &StepResult) -> StepError {

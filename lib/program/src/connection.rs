@@ -19,7 +19,7 @@ pub struct Cluster {
     /// Comma-separated client addresses of the nodes (host:port). The first address is preferred.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_GRPC_ENDPOINTS")]
     pub endpoints: Vec<String>,
-    /// Connect only to nodes of the cluster with this id, as shown by `jangbu cluster status -o json`.
+    /// Connect only to nodes of the cluster with this id, as shown by `jangbu cluster status`.
     #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
     pub cluster_id: Option<ClusterId>,
     /// Timeout for each call, such as 500ms, 5s or 1m.
@@ -43,7 +43,7 @@ impl Cluster {
             );
         }
         let transport = self.credentials.transport()?.unwrap_or_else(credentials::plain_text);
-        Ok(ClientConfig { cluster_id: self.cluster_id, deadline: self.timeout, transport, ..ClientConfig::default() })
+        Ok(config(self.cluster_id, self.timeout, transport))
     }
 }
 
@@ -55,9 +55,11 @@ pub fn client(
     timeout: Duration,
     transport: &SharedTransport,
 ) -> Result<Client, Failure> {
-    let config =
-        ClientConfig { cluster_id, deadline: timeout, transport: transport.clone(), ..ClientConfig::default() };
-    Client::connect(endpoints, config).map_err(failure)
+    Client::connect(endpoints, config(cluster_id, timeout, transport.clone())).map_err(failure)
+}
+
+fn config(cluster_id: Option<ClusterId>, deadline: Duration, transport: SharedTransport) -> ClientConfig {
+    ClientConfig { cluster_id, learns_cluster_id: true, deadline, transport, ..ClientConfig::default() }
 }
 
 /// Converts a client's error to a failure with advice and an exit code.

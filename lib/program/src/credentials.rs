@@ -3,7 +3,7 @@
 //! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued (`issuer.rs`).
 
 use std::{
-    io,
+    fs, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -29,16 +29,16 @@ pub struct Credentials {
     #[command(flatten)]
     pub precedence: Precedence,
     /// The certificate authority that signed the nodes' certificates (PEM).
-    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CA")]
+    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CA", hide_env_values = true)]
     pub ca: Option<PathBuf>,
     /// Your client certificate (PEM). This option overrides JANGBU_TOKEN_FILE.
-    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CERT")]
+    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_CERT", hide_env_values = true)]
     pub cert: Option<PathBuf>,
     /// The private key for your client certificate (PEM).
-    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_KEY")]
+    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_KEY", hide_env_values = true)]
     pub key: Option<PathBuf>,
     /// A file containing an API token or a JWT to use instead of a certificate. It is reloaded when it changes.
-    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_TOKEN_FILE")]
+    #[arg(long, global = true, value_name = "FILE", env = "JANGBU_TOKEN_FILE", hide_env_values = true)]
     pub token_file: Option<PathBuf>,
     /// A token that came another way than by this command's options.
     #[arg(skip)]
@@ -99,10 +99,17 @@ impl Credentials {
             };
         };
 
-        let credentials = TlsCredentials::open(TlsFiles { ca, own }, ClientAuth::Optional, None).map_err(|error| {
-            Failure::new(Kind::Denied, error.to_string())
+        let unusable = |message: String| {
+            Failure::new(Kind::Denied, message)
                 .advise("issue certificates with `jangbu cert`, or specify different files")
-        })?;
+        };
+        check_exists("--ca or JANGBU_CA", &ca).map_err(unusable)?;
+        if let Some(own) = &own {
+            check_exists("--cert or JANGBU_CERT", &own.certificate).map_err(unusable)?;
+            check_exists("--key or JANGBU_KEY", &own.key).map_err(unusable)?;
+        }
+        let credentials = TlsCredentials::open(TlsFiles { ca, own }, ClientAuth::Optional, None)
+            .map_err(|error| unusable(error.to_string()))?;
         let tls = TlsTransport::to_hosts(plain_text(), credentials);
         let tls = match token {
             Some(token) => tls.with_token(token),
@@ -131,12 +138,20 @@ impl Credentials {
         if self.precedence.is_token_file_overridden {
             return Ok(None);
         }
-        self.token_file.as_deref().map(open_token_file).transpose()
+        let open = |path: &Path| open_token_file("--token-file or JANGBU_TOKEN_FILE", path);
+        self.token_file.as_deref().map(open).transpose()
     }
 }
 
-/// Reads a file with an API token or a JWT, and follows its changes from then on.
-pub fn open_token_file(path: &Path) -> Result<TokenSource, Failure> {
+/// Fails if a setting doesn't name a file. The message doesn't repeat the value, which may be a token or a private key
+/// that was set in place of a path.
+fn check_exists(setting: &str, path: &Path) -> Result<(), String> {
+    fs::metadata(path).map(drop).map_err(|error| format!("{setting} must be the path of a file: {error}"))
+}
+
+/// Reads the file with an API token or a JWT that `setting` names, and follows its changes from then on.
+pub fn open_token_file(setting: &str, path: &Path) -> Result<TokenSource, Failure> {
+    check_exists(setting, path).map_err(Failure::usage)?;
     TokenSource::file(path).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::FileTooLarge => {
             Failure::usage(format!("{}: {error}", path.display()))
@@ -181,6 +196,19 @@ mod tests {
 
     use super::*;
     use crate::issuer::{self, Files, Validity};
+
+    #[test]
+    fn a_secret_in_place_of_a_path_is_not_repeated() {
+        let secret = || Some(PathBuf::from("jangbu.shop.hunter2"));
+        let file = || Some(PathBuf::from("/dev/null"));
+        let as_token = Credentials { ca: file(), token_file: secret(), ..Credentials::default() };
+        let as_key = Credentials { ca: file(), cert: file(), key: secret(), ..Credentials::default() };
+        for (credentials, setting) in [(as_token, "--token-file"), (as_key, "--key")] {
+            let Err(failure) = credentials.transport() else { panic!("{setting} names no file") };
+            let printed = format!("{failure:?}");
+            assert!(printed.contains(setting) && !printed.contains("hunter2"), "{printed}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_ends_with_its_certificate_and_the_next_has_the_renewed_one() {

@@ -224,7 +224,7 @@ struct ReadReplicas {
     read_endpoints: Vec<String>,
     /// A file containing a reader token for --read-endpoints. Read replicas never receive the token from --token-file,
     /// because a replica could replay it against a voter.
-    #[arg(long, value_name = "FILE", env = "JANGBU_READ_TOKEN_FILE")]
+    #[arg(long, value_name = "FILE", env = "JANGBU_READ_TOKEN_FILE", hide_env_values = true)]
     read_token_file: Option<PathBuf>,
 }
 
@@ -254,7 +254,8 @@ struct Files {
 
 impl Cluster {
     fn connect(&self, replicas: &ReadReplicas) -> Result<Client, Error> {
-        let read_token = replicas.read_token_file.as_deref().map(open_token_file).transpose()?;
+        let read_token_file = replicas.read_token_file.as_deref();
+        let read_token = read_token_file.map(|path| open_token_file("--read-token-file", path)).transpose()?;
         let read_endpoints = replicas.read_endpoints.clone();
         let config = ClientConfig { batching: !self.no_batching, read_endpoints, read_token, ..self.nodes.config()? };
         Ok(Client::connect(&self.nodes.endpoints, config)?)

@@ -166,7 +166,7 @@ fn connect(cluster: &Cluster, name: &str) -> Client {
         Some(certs) => certs.transport(Some(certs.client(name, "writer,account-admin", "all"))),
         None => cluster.transport(),
     };
-    let config = ClientConfig { transport, deadline: DEADLINE, ..ClientConfig::default() };
+    let config = ClientConfig { transport, deadline: DEADLINE, learns_cluster_id: true, ..ClientConfig::default() };
     Client::connect([cluster.node(cluster.ids()[0]).addresses.client.clone()], config).unwrap()
 }
 

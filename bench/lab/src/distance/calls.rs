@@ -92,7 +92,7 @@ async fn create_token(cluster: &LocalCluster) -> Result<SharedTransport, Failure
 
 /// Returns a client of one node. It makes a linearizable read, so that no measured call includes a handshake.
 async fn connect(node: &Node, transport: &SharedTransport) -> Result<Client, Failure> {
-    let config = ClientConfig { transport: transport.clone(), ..ClientConfig::default() };
+    let config = ClientConfig { transport: transport.clone(), learns_cluster_id: true, ..ClientConfig::default() };
     let client = Client::connect([node.client.clone()], config).map_err(connection::failure)?;
     client.lookup_accounts(&[FEES]).await.map_err(connection::failure)?;
     Ok(client)

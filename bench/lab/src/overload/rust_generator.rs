@@ -29,7 +29,7 @@ pub fn connect(access: &Access, clients_count: u32) -> Result<Vec<Transactions>,
     let mut ledgers = Vec::new();
     for nodes in &access.addresses(clients_count) {
         let transport = credentials.transport()?.expect("the credentials have a CA");
-        let config = ClientConfig { transport, ..ClientConfig::default() };
+        let config = ClientConfig { transport, learns_cluster_id: true, ..ClientConfig::default() };
         let client = Client::connect(nodes, config).map_err(|error| Failure::general(error.to_string()))?;
         ledgers.push(client.transactions(LEDGER));
     }

@@ -33,7 +33,7 @@ pub async fn measure() -> Vec<Metric> {
     let mut ids = cluster.ids();
     ids.sort_by_key(|id| *id != leader);
     let endpoints: Vec<String> = ids.iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
-    let config = ClientConfig { transport: cluster.transport(), ..ClientConfig::default() };
+    let config = ClientConfig { transport: cluster.transport(), learns_cluster_id: true, ..ClientConfig::default() };
     let client = |_| Client::connect(&endpoints, config.clone()).expect("the harness made these addresses");
     let clients: Vec<Client> = (0..CLIENTS_COUNT).map(client).collect();
     let history = History::default();

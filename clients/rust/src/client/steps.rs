@@ -13,6 +13,7 @@ use crate::{
     AppliedAt, Client, ClientError, Read, RetryTimer, SessionToken,
     attempts::{Kind, TimeLimit},
     endpoints::Endpoint,
+    error::EARLIER_ATTEMPT,
     named::{self, LedgerRef, WithName},
     retry::Reply,
 };
@@ -236,7 +237,7 @@ pub(super) fn check_admitted(reply: Reply<AppliedSteps>, timer: &RetryTimer) -> 
     let Some(limit) = results.iter().find_map(limit_of) else { return Ok(reply.value) };
     let error = ClientError::at_limit(limit);
     if reply.in_doubt || timer.is_in_doubt() {
-        return Err(ClientError::OutcomeUnknown { ids: Vec::new(), message: error.to_string() });
+        return Err(ClientError::in_doubt(Vec::new(), EARLIER_ATTEMPT, &error));
     }
     let is_any_admitted = results.iter().any(|result| limit_of(result).is_none());
     if is_any_admitted { Ok(reply.value) } else { Err(error) }

@@ -63,7 +63,7 @@ pub(crate) fn check_group(
     let step_index = step_at_fault(steps, &results);
     // All results have the group's status, so the first one serves if no single step is at fault.
     let index = step_index.unwrap_or(0);
-    match StepError::of(steps[index].kind(), &results[index]) {
+    match StepError::in_group(steps[index].kind(), &results[index]) {
         Some(error) => Err(GroupError { error, step_index, results }),
         None => Ok(results),
     }
@@ -79,7 +79,8 @@ fn step_at_fault(steps: &[impl OutgoingStep], results: &[StepResult]) -> Option<
     }
 
     // All steps are booked. But a hold may have ended since, or a payment's id may be that of an open hold.
-    let errors: Vec<_> = steps.iter().zip(results).map(|(step, result)| StepError::of(step.kind(), result)).collect();
+    let errors: Vec<_> =
+        steps.iter().zip(results).map(|(step, result)| StepError::in_group(step.kind(), result)).collect();
     let ended = errors.iter().position(|error| matches!(error, Some(StepError::HoldEnded(_))));
     let unpaid = errors.iter().position(|error| matches!(error, Some(StepError::Refused { .. })));
     ended.or(unpaid)

@@ -111,6 +111,27 @@ async fn a_repeated_hold_fails_once_it_has_ended_whatever_its_body() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_captured_hold_fails_alone_but_not_in_a_group() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let orders = client.transactions(1);
+    orders.hold("a", [fare(5)], 0).await.unwrap();
+    orders.capture("a", Selection::All).await.unwrap();
+
+    for amount in [5, 6] {
+        let error = orders.hold("a", [fare(amount)], 0).await.unwrap_err();
+        assert!(error.to_string().contains("already captured"), "{error}");
+        let StepError::AlreadyBooked(booked) = error else { panic!("{error:?}") };
+        assert_eq!(booked.state, Some(TransactionState::Posted));
+    }
+    let results = client.together([Steps::new(1).hold("a", [fare(5)], 0).unwrap()]).await.unwrap();
+    assert_eq!(results[0].status, StepStatus::Exists);
+
+    let error = orders.capture("a", Selection::Listed(vec![fare(6)])).await.unwrap_err();
+    assert!(error.to_string().contains("a tip or an extra charge needs its own transaction"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_payment_under_the_id_of_an_open_hold_is_refused() {
     let cluster = Cluster::start(1).await;
     let orders = cluster.client().transactions(1);

@@ -25,7 +25,7 @@ use tokio_rustls::rustls::{
     CertificateError, ClientConfig, Error as TlsError, RootCertStore,
     client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name},
     crypto::{CryptoProvider, aws_lc_rs},
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem, pem::PemObject},
     server::{ParsedCertificate, WebPkiClientVerifier},
     sign::CertifiedKey,
     version::TLS13,
@@ -179,6 +179,7 @@ impl TlsCredentials {
         client_auth: ClientAuth,
         own_name: Option<OwnName>,
     ) -> Result<Arc<Self>, TlsFileError> {
+        files.check_paths()?;
         let last_read = Mutex::new(LastRead { versions: files.versions(), error: None, failures_count: 0 });
         let server = ServerSettings {
             client_auth,
@@ -328,6 +329,17 @@ impl fmt::Debug for TlsCredentials {
 }
 
 impl TlsFiles {
+    /// Fails if a setting has PEM text instead of a path. The error names the setting, because the text may be a key.
+    fn check_paths(&self) -> Result<(), TlsFileError> {
+        let own = self.own.iter().flat_map(|own| [("certificate", &own.certificate), ("key", &own.key)]);
+        for (setting, path) in std::iter::once(("ca", &self.ca)).chain(own) {
+            if path.to_string_lossy().contains("-----BEGIN") {
+                return Err(unusable(Path::new(setting), "must be the path of a file, not PEM text"));
+            }
+        }
+        Ok(())
+    }
+
     fn versions(&self) -> FileVersions {
         let own = self.own.iter().flat_map(|own| [&own.certificate, &own.key]);
         std::iter::once(&self.ca).chain(own).map(|path| file_version(path)).collect()
@@ -413,7 +425,7 @@ impl Own {
     /// identity.
     fn read(files: &CertificateFiles, name: Option<&OwnName>, ca: &Path) -> Result<Self, TlsFileError> {
         let chain = certificates(&files.certificate)?;
-        let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unusable(&files.key, error))?;
+        let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unreadable(&files.key, error))?;
         check_key(&chain, &key, files)?;
 
         let info = certificate_info(&chain[0]).map_err(|message| unusable(&files.certificate, message))?;
@@ -531,12 +543,23 @@ fn read_cas(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
 
 /// Reads the certificates of a PEM file. Fails if the file has none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let sections = CertificateDer::pem_file_iter(path).map_err(|error| unusable(path, error))?;
-    let certificates = sections.collect::<Result<Vec<_>, _>>().map_err(|error| unusable(path, error))?;
+    let sections = CertificateDer::pem_file_iter(path).map_err(|error| unreadable(path, error))?;
+    let certificates = sections.collect::<Result<Vec<_>, _>>().map_err(|error| unreadable(path, error))?;
     if certificates.is_empty() {
         return Err(unusable(path, "contains no certificate (PEM)"));
     }
     Ok(certificates)
+}
+
+/// Describes a file that can't be read as PEM. The parser's own message for a malformed section quotes the section's
+/// first line, which is the whole key if the file has lost its line breaks.
+fn unreadable(path: &Path, error: pem::Error) -> TlsFileError {
+    match error {
+        pem::Error::IllegalSectionStart { .. } | pem::Error::MissingSectionEnd { .. } => {
+            unusable(path, "contains a malformed PEM section; check its line breaks")
+        }
+        error => unusable(path, error),
+    }
 }
 
 fn unusable(path: &Path, message: impl fmt::Display) -> TlsFileError {
