@@ -51,6 +51,103 @@ async fn a_ledger_is_declared_once_and_then_used_by_name() {
     explains_mistakes(&shell);
 }
 
+const MARKETPLACE: &str = r#"
+name = "eur"
+number = 978
+currency = "EUR"
+decimals = 2
+transfers = ["food", "fee"]
+
+[accounts]
+bank = { type = "asset" }
+wallet = { type = "liability", key = "text" }
+restaurant = { type = "liability", key = "text" }
+fees = { type = "revenue" }
+goodwill = { type = "expense" }
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_marketplace_refunds_from_goodwill_and_reads_its_statements_and_balances() {
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, tls: false, ..Settings::default() }).await;
+    let shell = Shell { cluster, directory: TempDir::new().unwrap() };
+    shell.write(MARKETPLACE);
+    shell.shows(SUCCESS, "ledger apply FILE", "declared");
+    refunds_from_goodwill(&shell);
+    pages_a_statement(&shell);
+    lists_a_kind_by_balance(&shell);
+    shows_the_refusal_before_a_void(&shell);
+}
+
+/// Returns one field of each element of a list.
+fn column<'a>(list: &'a Value, field: &str) -> Vec<&'a str> {
+    list.as_array().unwrap().iter().map(|element| element[field].as_str().unwrap()).collect()
+}
+
+fn refunds_from_goodwill(shell: &Shell) {
+    let top_up = "transaction pay top-up --ledger eur --from bank --to wallet:alice --amount 50.00";
+    shell.shows(SUCCESS, top_up, "-50.00 EUR");
+    let splits = json!([{"account_id": "fees", "kind": "fee", "share": "10/100"}]);
+    let sources = json!([{"account_id": "wallet:alice"}]);
+    let item =
+        json!({"name": "food", "amount": "12.00", "sources": sources, "to": "restaurant:luigi", "splits": splits});
+    shell.write(&json!({"items": [item]}).to_string());
+    shell.shows(SUCCESS, "transaction pay order --ledger eur --file FILE", "38.00 EUR");
+
+    let refund = "transaction refund order case-1 --ledger eur --item food --amount 7.00";
+    shell.shows(USAGE, &format!("{refund} --paid-by charity"), "--paid-by");
+    let refunded = shell.json(&format!("{refund} --paid-by goodwill"));
+    let balances = &refunded["balances"];
+    let mut balances = Vec::from_iter(column(balances, "account_name").into_iter().zip(column(balances, "balance")));
+    balances.sort_unstable();
+    assert_eq!(balances, [("goodwill", "-700"), ("restaurant:luigi", "1080"), ("wallet:alice", "4500")]);
+    shell.shows(CONFLICT, refund, "different body");
+
+    let order = shell.shows(SUCCESS, "transaction show order --ledger eur", "covers the refund");
+    let covering = Vec::from_iter(order.lines().filter(|line| line.contains("covers the refund")));
+    assert!(matches!(covering[..], [line] if line.contains("goodwill")), "{order}");
+}
+
+fn pages_a_statement(shell: &Shell) {
+    let statement = "account statement wallet:alice --ledger eur";
+    let lines = shell.json(statement);
+    assert_eq!(column(&lines, "step"), ["refund", "pay", "pay"]);
+    assert_eq!(column(&lines, "balance_after"), ["4500", "3800", "5000"]);
+
+    let until = column(&lines, "timestamp")[1].parse::<u64>().unwrap() - 1;
+    shell.shows(SUCCESS, &format!("{statement} --limit 2"), &format!("to see more: --until {until}"));
+    assert_eq!(shell.json(&format!("{statement} --until {until}")), json!([lines[2]]));
+
+    let alice = shell.json("account show wallet:alice --ledger eur");
+    assert_eq!(shell.json(&format!("account statement {}", column(&alice, "id")[0])), lines);
+    shell.shows(SUCCESS, "account statement restaurant:luigi --ledger eur", "10.80 EUR");
+    assert_eq!(shell.json("account statement wallet:unused --ledger eur"), json!([]));
+    shell.shows(GENERAL, "account statement 77 --ledger eur", "account 77 not found");
+}
+
+fn lists_a_kind_by_balance(shell: &Shell) {
+    shell.shows(SUCCESS, "account open wallet:bob --ledger eur", "created");
+    let listed = |options: &str| column(&shell.json(&format!("account list {options}")), "name").join(" ");
+    assert_eq!(listed("--ledger eur --kind wallet"), "wallet:alice wallet:bob");
+    assert_eq!(listed("--ledger eur --kind wallet --min-balance 45.00"), "wallet:alice");
+    assert_eq!(listed("--ledger 978 --kind wallet --min-balance 4501"), "");
+    assert_eq!(listed("--ledger eur --kind wallet --max-balance 0.00"), "wallet:bob");
+    assert_eq!(listed("--ledger eur --kind goodwill --max-balance -7.00"), "goodwill");
+
+    shell.shows(SUCCESS, "account list --ledger eur --kind wallet --limit 1", "to see more: --since");
+    shell.shows(USAGE, "account list --ledger eur --kind wallet --min-balance 45", "exactly 2 decimals");
+    shell.shows(USAGE, "account list --ledger eur --min-balance 45.00", "--kind");
+    shell.shows(USAGE, "account list --ledger eur --min-balance 45.00 --code 1", "--code");
+}
+
+fn shows_the_refusal_before_a_void(shell: &Shell) {
+    let hold = "transaction hold big --ledger eur --from wallet:alice --to restaurant:luigi --amount 99.00";
+    shell.shows(CONFLICT, hold, "exceeds_credits");
+    shell.shows(SUCCESS, "transaction void big --ledger eur", "voided");
+    let show = "transaction show big --ledger eur";
+    shell.shows(SUCCESS, show, "refused before the void: the available balance of account `wallet:alice`");
+    assert_eq!(shell.json(show)["refusal"]["account_name"], "wallet:alice");
+}
+
 fn declares_once(shell: &Shell) {
     let declaration = shell.shows(SUCCESS, "ledger init eur --currency EUR --time-zone Europe/Berlin", "decimals = 2");
     shell.write(&format!("\u{feff}{}", declaration.replace('\n', "\r\n")));

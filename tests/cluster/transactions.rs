@@ -38,7 +38,7 @@ fn connect(cluster: &Cluster, preferred_node: u64) -> Client {
     let mut ids = cluster.ids();
     ids.sort_by_key(|id| *id != preferred_node);
     let endpoints = ids.into_iter().map(|id| cluster.node(id).addresses.client.clone());
-    let config = ClientConfig { transport: cluster.transport(), ..ClientConfig::default() };
+    let config = ClientConfig { transport: cluster.transport(), learns_cluster_id: true, ..ClientConfig::default() };
     Client::connect(endpoints, config).unwrap().with_retry_timeout(DEADLINE)
 }
 
@@ -111,6 +111,8 @@ async fn a_caller_that_repeats_its_steps_after_a_crash_learns_the_truth() {
     until("the hold is released", async || (available(&client, &[WALLET]).await == [900]).then_some(())).await;
     let repeated = orders.hold("expiring", [fare(100)], 1).await;
     assert_eq!(repeated, Err(StepError::HoldEnded(TransactionState::Expired)));
+    let hold = "transaction hold expiring --item fare --amount 100 --from-balance 2 --from 3 --to 4 --code 1";
+    shows(&cluster, CONFLICT, &format!("{hold} --expires-after 1"), "is expired");
 
     // A caller that has forgotten its attempt is told the next one, and pays only if it sends that.
     orders.pay("more-funds", [top_up(WALLET, 2_000)]).await.unwrap();
@@ -270,7 +272,8 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
     let hold = |id: &str, amount: u32| {
         format!("transaction hold {id} --item fare --amount {amount} --from-balance 2 --from 3 --to 4 --code 1")
     };
-    shows(&cluster, CONFLICT, &hold("ride", 9_000), "below the limit of 0 (exceeds_credits in item `fare` at 20");
+    let explanation = "below the limit of 0, not counting any later items (exceeds_credits in item `fare` at 20";
+    shows(&cluster, CONFLICT, &hold("ride", 9_000), explanation);
     shows(
         &cluster,
         GENERAL,
@@ -293,6 +296,8 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
     capture.args(&arguments).envs(cluster.environment(&[1], &arguments)).stdin(File::open(&file).unwrap());
     let captured = capture.output().unwrap();
     assert!(captured.status.success(), "{captured:?}");
+    shows(&cluster, CONFLICT, &hold("ride", 800), "already captured");
+    shows(&cluster, CONFLICT, "transaction capture ride --all", "a tip or an extra charge needs its own transaction");
 
     let refunded = json_output(&cluster, &words("transaction refund ride case-4 --item fare --amount 100"));
     assert_eq!((&refunded["status"], &refunded["booked"]), (&json!("created"), &json!(true)));
@@ -304,7 +309,7 @@ async fn the_commands_book_each_kind_of_step_and_their_exit_codes_are_true() {
 
     shows(&cluster, SUCCESS, &hold("cancelled", 50), "created");
     shows(&cluster, SUCCESS, "transaction void cancelled", "the transaction is voided");
-    shows(&cluster, CONFLICT, &hold("cancelled", 50), "nothing is paid or reserved");
+    shows(&cluster, CONFLICT, &hold("cancelled", 50), "is voided, so nothing is paid or reserved");
     assert_eq!(available(&client, &[PROMO, WALLET, DRIVER, FEES]).await, [0, 900, 540, 60]);
 }
 

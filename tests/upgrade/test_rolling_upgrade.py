@@ -43,9 +43,13 @@ LEDGER = 700
 PAYER = 1
 PAYEE = 2
 FARE = 2000
+#: The payee pays for this refund itself, so its credits don't change.
+PAID_BY_REFUND = ["transaction", "refund", "held-by-old", "case-1", "--ledger", LEDGER, "--all", "--paid-by", PAYEE]
 
 #: The first cluster version with declarations and names.
 VERSION_WITH_NAMES = 3
+#: The newest cluster version, which adds `paid_by` to refunds.
+NEWEST_VERSION = 4
 #: An id in the range of named accounts, which the old build doesn't reserve.
 UNNAMED = (0x4A424E41 << 80) + 1
 DECLARATION = f"""
@@ -75,6 +79,7 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     roll_out(cluster, NEW, loads)
     hold(cluster, "held-by-new")
     assert_names_need_finalize(cluster)
+    assert_paid_by_needs_finalize(cluster)
     # The nodes remember these positions through the rollback. A node that they stop fails the next upgrade.
     positions = [cluster.data_dir(node) / "log-positions" for node in NODES]
     wait_for("the stored log positions", lambda: all(file.exists() for file in positions))
@@ -89,6 +94,7 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     finalize(cluster)
     capture(cluster, "held-by-old")
     assert_names_work(cluster)
+    cluster.jangbu(*PAID_BY_REFUND)
     assert_old_build_is_refused(cluster)
     let_each_node_lead(cluster, loads)
     stop_and_verify(loads)
@@ -204,6 +210,11 @@ def assert_names_need_finalize(cluster: "Cluster") -> None:
         cluster.call_api("GET", "/v1/ledgers/eur/accounts/wallet:alice")
 
 
+def assert_paid_by_needs_finalize(cluster: "Cluster") -> None:
+    refused = run(*cluster.command(*PAID_BY_REFUND), cwd=cluster.directory, code=None)
+    assert "jangbu upgrade finalize" in refused.stdout + refused.stderr
+
+
 def assert_names_work(cluster: "Cluster") -> None:
     """Pays a named wallet, and the old build's account in the range of named ids, which has no name."""
     cluster.jangbu("ledger", "apply", "eur.toml")
@@ -223,7 +234,7 @@ def assert_old_build_is_refused(cluster: "Cluster") -> None:
     cluster.jangbu("node", "drain", node)
     cluster.stop_node(node)
     refused = run(OLD.directory / "jangbud", "--config", cluster.config_path(node), *SHORT_LOG, code=None)
-    expected = f"the cluster is at version {VERSION_WITH_NAMES}, but this binary supports only up to"
+    expected = f"the cluster is at version {NEWEST_VERSION}, but this binary supports only up to"
     assert expected in refused.stdout + refused.stderr
     cluster.start_node(node, NEW)
     cluster.repeat_until_success("cluster", "health")
@@ -232,7 +243,8 @@ def assert_old_build_is_refused(cluster: "Cluster") -> None:
 def finalize(cluster):
     status = json.loads(cluster.jangbu("upgrade", "status"))
     version = max(node["cluster_version_max"] for node in status["nodes"])
-    assert status["version_before"] < VERSION_WITH_NAMES <= version
+    assert status["version_before"] < VERSION_WITH_NAMES
+    assert version == NEWEST_VERSION
     finalized = run(*cluster.command("upgrade", "finalize"), "--timeout", "60s", cwd=cluster.directory)
     assert str(UNNAMED) in finalized.stdout + finalized.stderr
     wait_for(f"cluster version {version} at all nodes", lambda: cluster.lowest("cluster_version") == version)

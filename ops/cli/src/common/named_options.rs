@@ -9,7 +9,7 @@
 use std::{fmt, str::FromStr};
 
 use jangbu_client::Client;
-use jangbu_ledger::{Account, AccountId, Amount};
+use jangbu_ledger::{Account, AccountId, Amount, SignedAmount};
 use jangbu_program::{
     charts::{self, LedgerArgument},
     failure::Failure,
@@ -53,6 +53,12 @@ impl ChosenLedger {
             None => text::number(written),
         };
         minor_units.map(Amount).map_err(|reason| Failure::usage(format!("{field}: {reason}")))
+    }
+
+    /// Converts an amount like [`amount`](Self::amount), but it may follow a minus sign.
+    pub fn signed_amount(&self, field: &str, written: &str) -> Result<SignedAmount, Failure> {
+        let magnitude = written.strip_prefix('-');
+        Ok(SignedAmount::new(magnitude.is_some(), self.amount(field, magnitude.unwrap_or(written))?))
     }
 }
 

@@ -104,7 +104,7 @@ pub struct Window {
 }
 
 /// Parses `--until`. It refuses 0, which a filter would take for no bound.
-fn upper_bound(text: &str) -> Result<u64, String> {
+pub fn upper_bound(text: &str) -> Result<u64, String> {
     match text::timestamp(text)? {
         0 => Err("must be later than the Unix epoch".into()),
         until => Ok(until),
@@ -157,6 +157,11 @@ impl Window {
             let Some(page) = pages.try_next().await? else { break };
             items.extend(page.value);
         }
+        Ok(self.truncate(items))
+    }
+
+    /// Keeps the items up to the limit. If there were more, the result says how to list them.
+    pub fn truncate<T: Timestamped>(&self, mut items: Vec<T>) -> Found<T> {
         let is_more = items.len() as u64 > self.limit;
         items.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
         let next = match items.last() {
@@ -164,7 +169,7 @@ impl Window {
             Some(last) if is_more => Some(format!("--since {}", last.timestamp() + 1)),
             _ => None,
         };
-        Ok(Found { items, next })
+        Found { items, next }
     }
 }
 
@@ -301,7 +306,7 @@ fn backdated_to(transfer: &TransferView) -> Option<&str> {
 }
 
 /// Returns a table with the columns `always`, then those of `optional` in which some row has a value.
-fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[String; N]>) -> String {
+pub fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[String; N]>) -> String {
     let names = [always, optional].concat();
     let is_shown = |column: &usize| *column < always.len() || rows.iter().any(|row| !row[*column].is_empty());
     let shown: Vec<usize> = (0..N).filter(is_shown).collect();
@@ -313,7 +318,7 @@ fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[S
 pub struct ListArgs {
     /// Filter by the name or number of a ledger.
     #[arg(long)]
-    ledger: Option<LedgerArgument>,
+    pub ledger: Option<LedgerArgument>,
     /// Filter by reference (exact match, indexed).
     #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     reference: Option<String>,

@@ -1,5 +1,8 @@
 //! `jangbu account`: creates, opens, shows and lists accounts and their history; freezes them, and sets their limits.
 
+mod list;
+mod statement;
+
 use clap::{Args, Subcommand};
 use jangbu_client::Client;
 use jangbu_cluster::connection::{self, GlobalOptions};
@@ -15,13 +18,14 @@ use jangbu_program::{
 use jangbu_proto::json::{AccountView, BalanceAtView, TransferView, difference};
 use serde::Serialize;
 
+use self::{list::AccountListArgs, statement::StatementArgs};
 use crate::{
     common::{
         named_options::{AccountArgument, ChosenLedger, PeriodEnd, ledger_number, named_account},
         notation::Notation,
         query::{
-            ListArgs, ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available,
-            statement_text, transfer_id, transfers_text,
+            ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available, statement_text,
+            transfer_id, transfers_text,
         },
     },
     ledger::transfer,
@@ -51,21 +55,28 @@ pub enum Command {
   jangbu account show 1001 --read local
   jangbu account show 1001 --at 2026-02-01T00:00:00+09:00")]
     Show(ShowArgs),
+    /// Show an account's statement, newest first: one line for each step or single transfer, with the running balance.
+    #[command(after_help = "Examples:
+  jangbu account statement restaurant:luigi --ledger eur --limit 20
+  jangbu account statement 1001 --since 2026-02-01T00:00:00+09:00 -o json
+Holds and voids have no line. Use `account history` to see them, and to see each leg.")]
+    Statement(StatementArgs),
     /// List an account's transfers. With --balances, also show the balance after each transfer.
     #[command(after_help = "Examples:
   jangbu account history wallet:alice --ledger eur --reversed --limit 10
-  # a statement, with the running balance and without holds
+  # with the running balance and without holds
   jangbu account history 1001 --balances --posted-only
   # open holds on the account's funds
   jangbu account history 1001 --debits --open
   # freezes and limit changes
   jangbu account history 1001 --debits --control")]
     History(HistoryArgs),
-    /// List accounts by their attributes, in order of creation.
+    /// List accounts by their attributes, or by their kind and balance, in order of creation.
     #[command(after_help = "Examples:
   jangbu account list --ledger 700 --limit 20
-  jangbu account list --ledger 700 --reference wallet:1042")]
-    List(ListArgs),
+  jangbu account list --ledger 700 --reference wallet:1042
+  jangbu account list --ledger eur --kind restaurant --min-balance 100.00")]
+    List(AccountListArgs),
     /// Freeze an account so that new transfers can't debit it. Credits are still accepted, and existing holds can still
     /// be posted or voided.
     #[command(after_help = "Example:
@@ -248,21 +259,13 @@ impl Command {
             Command::Create(args) => create(args, global).await,
             Command::Open { name, ledger } => open(&name, &ledger, global).await,
             Command::Show(args) => show(args, global).await,
+            Command::Statement(args) => args.run(global).await,
             Command::History(mut args) => {
                 // A node lists open holds only newest first.
                 args.window.reversed |= args.open;
                 history(args, global).await
             }
-            Command::List(args) => {
-                let client = args.consistency.client(global)?;
-                let accounts = args.window.collect(client.account_pages(args.filter(&client).await?)).await?;
-                let notation = Notation::of_accounts(&client, &accounts.items).await;
-                accounts.show(
-                    global.output,
-                    |view| notation.name_account(view),
-                    |_| accounts_text(&accounts.items, &notation),
-                )
-            }
+            Command::List(args) => args.run(global).await,
             Command::Freeze(args) => create_control(args, TransferFlags::FREEZING, None, global).await,
             Command::Unfreeze(args) => create_control(args, TransferFlags::UNFREEZING, None, global).await,
             Command::SetLimit { limit, control } => {

@@ -14,7 +14,7 @@ use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, Transactio
 use clap::Subcommand;
 use jangbu_client::{Client, StepError, named::WithName};
 use jangbu_cluster::connection::{self, GlobalOptions};
-use jangbu_ledger::{Name, Step, StepRefusal, Transfer};
+use jangbu_ledger::{Name, Step, StepKind, StepRefusal, Transaction, TransactionState, Transfer};
 use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output,
@@ -52,7 +52,7 @@ With -o json, money has moved only if `state` is `posted`. Use `transaction show
   jangbu transaction hold ride-17 --ledger 700 --item fare --amount 2000 --from 1001 --to 1002 --code 1 \\
     --expires-after 3600
 The command is safe to retry: it reserves the funds only once.
-It exits with code 7 if the hold has since been voided or has expired.")]
+It exits with code 7 if the hold was refused, was already captured, was voided or has expired.")]
     Hold(HoldArgs),
     /// Post a hold and release any unused amount.
     #[command(after_help = "Examples:
@@ -64,16 +64,19 @@ It exits with code 7 if the hold has since been voided or has expired.")]
     /// Release a hold. If nothing has been booked under the id yet, this prevents any future booking under it.
     #[command(after_help = "Example:\n  jangbu transaction void ride-17 --ledger 700")]
     Void(StepArgs),
-    /// Refund all or part of a payment or capture. Splits are refunded proportionally.
+    /// Refund all or part of a payment or capture. Splits are refunded proportionally, except with --paid-by.
     #[command(after_help = "Examples:
   jangbu transaction refund ride-17 case-4 --ledger 700 --item fare --amount 700
   jangbu transaction refund ride-17 case-5 --ledger 700 --all
+  # a goodwill refund, which costs the restaurant nothing
+  jangbu transaction refund order:17 case-6 --ledger eur --item food --amount 7.00 --paid-by goodwill
 The command is safe to retry with the same refund id: it refunds only once.")]
     Refund(RefundArgs),
     /// Show a transaction: its state, its items and their refunded amounts, and all its legs.
     #[command(after_help = "Example:
   jangbu transaction show ride-17 --ledger 700
 Use -o json to see the id of each leg.
+A transaction that was refused and then voided also shows that refusal.
 If the transaction doesn't exist, exits with code 1 and reports the latest refusal of its payment or hold.")]
     Show {
         #[command(flatten)]
@@ -121,6 +124,9 @@ async fn book(client: &Client, request: &Request, global: &GlobalOptions) -> Res
     let notation = read_notation(client, &result.legs, result.refusal.as_ref(), account_name.clone()).await;
     let mut view = StepResultView::new(step, &result);
     view.legs.iter_mut().flatten().for_each(|leg| notation.name_transfer(leg));
+    for balance in view.balances.iter_mut().flatten() {
+        balance.account_name = notation.name(&balance.account_id).to_owned();
+    }
     let account_name = account_name.unwrap_or_default();
     view.refusal = result.refusal.as_ref().map(|refusal| StepRefusalView::new(result.status, refusal, account_name));
     if let Err(failure) = output::show(global.output, &view, |_| result_text(step, &result, &notation)) {
@@ -156,6 +162,9 @@ fn failure_of(step: &Step, error: StepError, notation: &Notation) -> Failure {
     let show_command = format!("jangbu transaction show {} --ledger {ledger}", step.transaction_id);
     let advice = match error {
         StepError::Client(error) => return connection::failure(error),
+        StepError::AlreadyBooked(booked) if is_about_a_capture(step.kind(), booked.state) => {
+            format!("to see what was paid, run: {show_command}")
+        }
         StepError::AlreadyBooked(_) => {
             format!("don't book it again under another id; to see its legs, run: {show_command}")
         }
@@ -171,14 +180,16 @@ fn failure_of(step: &Step, error: StepError, notation: &Notation) -> Failure {
     Failure::new(Kind::Conflict, message).advise(advice)
 }
 
+/// Returns whether a step that is already booked has met an earlier capture. A further charge does need another id.
+fn is_about_a_capture(kind: StepKind, state: Option<TransactionState>) -> bool {
+    matches!((kind, state), (StepKind::Capture, _) | (StepKind::Hold, Some(TransactionState::Posted)))
+}
+
 /// Prints a transaction with all its steps. If there is none, fails with the latest refusal of its payment or hold.
 async fn show(client: &Client, ledger: u32, id: &Name, global: &GlobalOptions) -> Result<(), Failure> {
     let transactions = client.ledger(ledger);
     if let Some(transaction) = transactions.get(id.as_str()).await? {
-        let notation = Notation::of_transfers(client, transaction.steps.iter().flat_map(|step| &step.legs)).await;
-        let mut view = TransactionView::new(ledger, id, &transaction);
-        view.steps.iter_mut().flat_map(|step| &mut step.legs).for_each(|leg| notation.name_transfer(leg));
-        return output::show(global.output, &view, |_| transaction_text(ledger, id, &transaction, &notation));
+        return show_found(client, ledger, id, &transaction, global).await;
     }
     let Some(WithName { value: refusal, account_name }) = transactions.get_refusal(id.as_str()).await? else {
         let ledger = Notation::read(client, Vec::new()).await.ledger(ledger);
@@ -190,4 +201,25 @@ async fn show(client: &Client, ledger: u32, id: &Name, global: &GlobalOptions) -
         refusal_text(ledger, refusal.cause, &refusal, &notation),
         refusal.attempt
     )))
+}
+
+async fn show_found(
+    client: &Client,
+    ledger: u32,
+    id: &Name,
+    transaction: &Transaction,
+    global: &GlobalOptions,
+) -> Result<(), Failure> {
+    let legs = transaction.steps.iter().flat_map(|step| &step.legs);
+    let mut account_ids: Vec<_> = legs.flat_map(|leg| [leg.debit_account_id, leg.credit_account_id]).collect();
+    account_ids.extend(transaction.refusal.as_ref().and_then(|refusal| refusal.account_id));
+    let notation = Notation::read(client, account_ids).await;
+
+    let mut view = TransactionView::new(ledger, id, transaction);
+    view.steps.iter_mut().flat_map(|step| &mut step.legs).for_each(|leg| notation.name_transfer(leg));
+    view.refusal = transaction.refusal.as_ref().map(|refusal| {
+        let account_name = refusal.account_id.map_or("", |id| notation.name(id));
+        StepRefusalView::new(refusal.cause, refusal, account_name.to_owned())
+    });
+    output::show(global.output, &view, |_| transaction_text(ledger, id, transaction, &notation))
 }

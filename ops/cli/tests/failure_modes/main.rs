@@ -61,6 +61,7 @@ const ASK_A_CLUSTER: &[&str] = &[
     "ledger show eur",
     "account open wallet:alice --ledger eur",
     "account show 1",
+    "account statement 1",
     "account history 1",
     "account list",
     "account freeze 1 --against 2",

@@ -140,6 +140,10 @@ pub struct RefundArgs {
     /// Refund the full remaining amount of every item.
     #[arg(long, group = "items", conflicts_with = "item")]
     all: bool,
+    /// The name or id of the account that pays for the refund. The splits then return nothing. To keep a fee at the
+    /// payee's expense, specify the payee.
+    #[arg(long, value_name = "ACCOUNT", conflicts_with = "file")]
+    paid_by: Option<AccountArgument>,
     #[command(flatten)]
     effective: EffectiveArgs,
 }
@@ -179,7 +183,12 @@ impl CaptureArgs {
 
 impl RefundArgs {
     pub(super) async fn request(&self, global: &GlobalOptions) -> Result<Request, Failure> {
-        let body = self.items.selection(StepRoute::Refund(self.refund_id.clone()), self.all).await?;
+        let mut body = self.items.selection(StepRoute::Refund(self.refund_id.clone()), self.all).await?;
+        if let Some(account) = &self.paid_by {
+            let mut fields: Value = serde_json::from_str(&body.json).expect("without --file, the body is valid JSON");
+            fields["paid_by"] = account.to_string().into();
+            body.json = fields.to_string();
+        }
         self.common.request(&body, self.effective.effective_at, global).await
     }
 }

@@ -105,6 +105,7 @@ impl Body {
         }
         match path.rsplit('.').next() {
             Some("account_id") => "--from or --from-balance".to_owned(),
+            Some("paid_by") => "--paid-by".to_owned(),
             Some(option @ ("amount" | "to" | "kind" | "code")) => format!("--{option}"),
             _ => path.to_owned(),
         }
@@ -134,6 +135,9 @@ impl Request {
         let mut ledger = client.ledger(step.ledger).with_attempt(step.attempt).with_text(step.text.clone());
         if let Some(effective_at) = step.effective_at {
             ledger = ledger.with_effective_at(effective_at);
+        }
+        if let Some(paid_by) = step.paid_by {
+            ledger = ledger.with_paid_by(self.account(paid_by));
         }
         if step.include_legs {
             ledger = ledger.with_legs();

@@ -3,7 +3,10 @@
 //! Invariants
 //! * A table that would be wider than 100 columns is shown as one block of lines for each row.
 
-use jangbu_ledger::{Name, Step, StepRefusal, StepResult, StepStatus, Transaction, Transfer, TransferFlags};
+use jangbu_ledger::{
+    AccountId, Balances, LegRole, Name, SignedAmount, Step, StepKind, StepRefusal, StepResult, StepStatus, Transaction,
+    Transfer, TransferFlags,
+};
 use jangbu_program::{output, text::timestamp_text};
 use jangbu_proto::explain_with_name;
 
@@ -14,7 +17,7 @@ const COLUMNS_MAX: usize = 100;
 /// The length at which a memo is wrapped, which leaves room for its heading.
 const MEMO_LINE_BYTES_MAX: usize = 80;
 
-/// Formats a step's status and its transaction's state, then the amount of each item, then the legs.
+/// Formats a step's status and its transaction's state, then the amount of each item, the legs and the balances.
 pub(super) fn result_text(step: &Step, result: &StepResult, notation: &Notation) -> String {
     let mut text = format!("{}  {}  {}", step.transaction_id, step.kind().name(), result.status);
     if let Some(state) = result.state {
@@ -24,12 +27,32 @@ pub(super) fn result_text(step: &Step, result: &StepResult, notation: &Notation)
         let items = result.items.iter().map(|(name, amount)| [name.to_string(), notation.amount(step.ledger, amount)]);
         text += &format!("\n\n{}\n\n{}", fitted(["item", "amount"], items), legs_text(&result.legs, notation));
     }
+    if !result.balances.is_empty() {
+        text += &format!("\n\n{}", balances_text(step.ledger, &result.balances, notation));
+    }
     text
+}
+
+/// Formats the balances of accounts immediately after a step.
+fn balances_text(ledger: u32, balances: &[(AccountId, Balances)], notation: &Notation) -> String {
+    let rows = balances.iter().map(|(id, balances)| {
+        [
+            notation.account(id),
+            notation.amount(ledger, SignedAmount::difference(balances.credits_posted, balances.debits_posted)),
+            notation.amount(ledger, balances.debits_pending),
+            notation.amount(ledger, balances.credits_pending),
+        ]
+    });
+    fitted(["account", "balance after", "debits pending", "credits pending"], rows)
 }
 
 /// Formats a transaction's state, then the sums of each item, then each step with its legs.
 pub(super) fn transaction_text(ledger: u32, id: &Name, transaction: &Transaction, notation: &Notation) -> String {
     let mut sections = vec![format!("{id}  {}", transaction.state.name())];
+    if let Some(refusal) = &transaction.refusal {
+        let explanation = refusal_text(ledger, refusal.cause, refusal, notation);
+        sections.push(format!("refused before the void: {explanation}"));
+    }
     if !transaction.steps.is_empty() {
         let items = transaction.items.iter().map(|item| {
             [item.name.to_string(), notation.amount(ledger, item.amount), notation.amount(ledger, item.refunded)]
@@ -68,6 +91,8 @@ fn legs_text(legs: &[Transfer], notation: &Notation) -> String {
             "reserved"
         } else if leg.flags.contains(TransferFlags::VOID_PENDING_TRANSFER) {
             "released"
+        } else if pays_for_refund(leg) {
+            "covers the refund"
         } else {
             "posted"
         };
@@ -81,6 +106,12 @@ fn legs_text(legs: &[Transfer], notation: &Notation) -> String {
         ]
     });
     fitted(["item", "from", "to", "kind", "amount", "effect"], rows)
+}
+
+/// Returns whether a leg moves a refund's amount from its `paid_by` account to the item's payee.
+fn pays_for_refund(leg: &Transfer) -> bool {
+    let is_refund_split = leg.text.leg().is_some_and(|it| it.step == StepKind::Refund && it.role == LegRole::Split);
+    is_refund_split && !leg.flags.contains(TransferFlags::REFUND)
 }
 
 /// Returns a table, or a block of lines for each row if the table would be too wide.
@@ -107,7 +138,7 @@ pub(super) fn refusal_text(ledger: u32, status: StepStatus, refusal: &StepRefusa
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{AccountId, Amount};
+    use jangbu_ledger::Amount;
 
     use super::*;
 
