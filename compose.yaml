@@ -5,6 +5,8 @@
 #
 # The nodes use plain text and authenticate no one, so their ports are published only on 127.0.0.1. Don't keep real
 # books here. docs/operating/install.md#with-docker-compose shows how to pay.
+#
+# The cluster's id is fixed. Give your application JANGBU_CLUSTER_ID=c0ffee00000000000000000000000000.
 name: jangbu
 
 x-jangbu: &jangbu
@@ -87,7 +89,8 @@ services:
       - -c
       - |
         while [ $$SECONDS -lt 120 ]; do
-            jangbu cluster init node1:7401,node2:7401,node3:7401 --endpoints node1:7400 >/tmp/init.log 2>&1
+            jangbu cluster init node1:7401,node2:7401,node3:7401 --endpoints node1:7400 \
+                --new-cluster-id c0ffee00000000000000000000000000 >/tmp/init.log 2>&1
             jangbu cluster health >/dev/null 2>&1 && break
             sleep 1
         done

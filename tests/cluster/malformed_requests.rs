@@ -35,7 +35,7 @@ async fn every_operator_call_refuses_malformed_input() {
     refuses!(
         initialize,
         Code::FailedPrecondition,
-        InitializeRequest { peer_addresses: vec![cluster.node(1).addresses.peer.clone()] }
+        InitializeRequest { peer_addresses: vec![cluster.node(1).addresses.peer.clone()], ..Default::default() }
     );
     refuses!(add_member, Code::InvalidArgument, AddMemberRequest { peer_addresses: vec!["nowhere".into()] });
     refuses!(promote_member, Code::FailedPrecondition, PromoteMemberRequest { node_ids: vec![99] });

@@ -212,6 +212,9 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     assert_eq!(ended.expect("the shell starts").status.code(), Some(SUCCESS));
     well(&["token", "create", "shop", "--role", "reader", "--ledgers", "7", "--out", "shop.token"]);
     let status = json(&well(&["cluster", "status", "-o", "json"]));
+    let cluster_id = variables["JANGBU_CLUSTER_ID"].as_str().expect("the cluster is running");
+    assert_eq!(status[0]["status"]["cluster_id"], cluster_id);
+    assert!(said(&well(&["cluster", "status"])).contains(&format!("cluster id: {cluster_id}")));
     let endpoint = status[0]["endpoint"].as_str().expect("it has an address");
     let stranger = ["--endpoints", endpoint, "--ca", "jangbu-dev/certs/client-authority.crt"];
     let ask = ["account", "list", "--ledger", "7"];

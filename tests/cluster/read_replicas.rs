@@ -100,8 +100,8 @@ async fn check_never_votes(cluster: &mut Cluster) {
         cluster.new_node(id).start();
         cluster.detach(id)
     });
-    let request =
-        InitializeRequest { peer_addresses: initial_members.iter().map(|node| node.addresses.peer.clone()).collect() };
+    let peer_addresses = initial_members.iter().map(|node| node.addresses.peer.clone()).collect();
+    let request = InitializeRequest { peer_addresses, ..Default::default() };
     until("a read replica is refused as an initial member", async || {
         let refused = initial_members[0].client.operator().initialize(request.clone()).await.unwrap_err();
         refused.message().contains("never votes").then_some(())

@@ -14,6 +14,7 @@ from harness import run
 
 NODES = ["http://127.0.0.1:7403", "http://127.0.0.1:7413", "http://127.0.0.1:7423"]
 ENDPOINTS = "127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420"
+CLUSTER_ID = "c0ffee00000000000000000000000000"
 CONSOLE = "http://127.0.0.1:7480"
 
 
@@ -34,7 +35,7 @@ class Compose(unittest.TestCase):
             raise
 
     def setUp(self):
-        self.client = self.enterContext(jangbu.Client(NODES))
+        self.client = self.enterContext(jangbu.Client(NODES, cluster_id=CLUSTER_ID))
         self.payer, self.payee = self.client.next_id(), self.client.next_id()
         self.client.create_accounts([jangbu.Account(id, ledger=700, code=1) for id in (self.payer, self.payee)])
 

@@ -107,7 +107,7 @@ impl Cluster {
         let peer_addresses: Vec<String> = self.nodes.values().map(|node| node.addresses.peer.clone()).collect();
         let client = &self.node(self.ids()[0]).client;
         until_ok("the nodes become a cluster", async || {
-            let request = InitializeRequest { peer_addresses: peer_addresses.clone() };
+            let request = InitializeRequest { peer_addresses: peer_addresses.clone(), ..Default::default() };
             client.operator().initialize(request).await
         })
         .await;

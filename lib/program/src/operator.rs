@@ -102,8 +102,14 @@ impl Operator {
         Ok(status)
     }
 
-    pub async fn initialize(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
-        let request = self.request(InitializeRequest { peer_addresses });
+    /// Creates a cluster. Without a `cluster_id`, the node draws a random id.
+    pub async fn initialize(
+        &self,
+        peer_addresses: Vec<String>,
+        cluster_id: Option<ClusterId>,
+    ) -> Result<MembershipReply, Failure> {
+        let cluster_id = cluster_id.map(|id| id.0.to_vec()).unwrap_or_default().into();
+        let request = self.request(InitializeRequest { peer_addresses, cluster_id });
         self.change("the creation of the cluster", self.client().initialize(request)).await
     }
 

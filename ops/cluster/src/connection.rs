@@ -23,7 +23,7 @@ pub struct GlobalOptions {
     /// credentials.
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_GRPC_ENDPOINTS")]
     pub endpoints: Vec<String>,
-    /// Connect only to nodes in the cluster with this id, as shown by `jangbu cluster status -o json`.
+    /// Connect only to nodes in the cluster with this id, as shown by `jangbu cluster status`.
     #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
     pub cluster_id: Option<ClusterId>,
     /// Output format.

@@ -329,7 +329,7 @@ impl Controller<'_> {
                 self.store(secret, &state).await.map(drop)
             }
             Action::Bootstrap { client_address, peer_addresses } => {
-                operator(client_address)?.initialize(peer_addresses.clone()).await.map(drop)
+                operator(client_address)?.initialize(peer_addresses.clone(), None).await.map(drop)
             }
             Action::Add { peer_address, .. } => leader()?.add_members(vec![peer_address.clone()]).await.map(drop),
             Action::Promote { id } => leader()?.promote_members(vec![*id]).await.map(drop),

@@ -28,6 +28,7 @@ const STALENESS_MAX: Duration = Duration::from_secs(1);
 
 pub struct Jangbu {
     cluster: LocalCluster,
+    cluster_id: String,
     _nodes: Nodes,
 }
 
@@ -36,7 +37,8 @@ impl Jangbu {
         // Without encryption, like the other systems.
         let arguments = dev::StartArgs { plaintext: true, ..dev::StartArgs::three_in(directory) };
         let (cluster, nodes) = nodes::start(&arguments, TIMEOUT).await?;
-        Ok(Jangbu { cluster, _nodes: nodes })
+        let cluster_id = dev::cluster_id(&cluster, TIMEOUT).await?;
+        Ok(Jangbu { cluster, cluster_id, _nodes: nodes })
     }
 
     /// A client that asks node `number` first.
@@ -128,6 +130,10 @@ impl System for Jangbu {
             Ok(addresses.join(","))
         }
         .boxed()
+    }
+
+    fn python_environment(&self) -> Vec<(&'static str, String)> {
+        vec![("JANGBU_CLUSTER_ID", self.cluster_id.clone())]
     }
 
     fn kill_leader(&mut self) -> Option<BoxFuture<'_, Result<()>>> {

@@ -33,6 +33,7 @@ impl PythonLoad {
         let addresses = system.python_addresses().await?;
         let mut command = Command::new("python3");
         command.args(["-B", SCRIPT, system.name(), work, addresses.as_str()]);
+        command.envs(system.python_environment());
         command.arg(format!("--accounts={ACCOUNTS_COUNT}"));
         command.arg(format!("--callers={}", row.callers_count));
         command.arg(format!("--seconds={}", lasts.as_secs_f64()));

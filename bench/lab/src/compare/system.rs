@@ -36,6 +36,11 @@ pub trait System: Send + Sync {
         std::future::ready(Err(anyhow!("{} has no official Python library", self.name()))).boxed()
     }
 
+    /// Returns the environment variables that the system's Python library needs.
+    fn python_environment(&self) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
+
     /// Returns a future that kills the leader with SIGKILL, or `None` if the system has no automatic failover.
     fn kill_leader(&mut self) -> Option<BoxFuture<'_, Result<()>>> {
         None

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use jangbu_cli::development::load;
+use jangbu_cli::development::{dev, load};
 use jangbu_client::{Account, AccountId, Client, ClientConfig, ClientError, CreateAccountStatus, Secret};
 use jangbu_cluster::local_cluster::LocalCluster;
 use jangbu_program::failure::Failure;
@@ -19,6 +19,7 @@ const TOKEN_NAME: &str = "rides";
 /// The addresses and credentials with which the clients call the cluster.
 pub struct Access {
     nodes: Vec<String>,
+    pub cluster_id: String,
     pub ca: PathBuf,
     /// The token has the role `writer` for one ledger.
     pub token: Secret,
@@ -35,7 +36,8 @@ impl Access {
             _ => cluster.nodes.iter().filter_map(|node| node.api.clone()).collect(),
         };
         let ca = cluster.credentials().ca.expect("the cluster uses TLS");
-        Ok(Access { nodes, ca, token })
+        let cluster_id = dev::cluster_id(cluster, TIMEOUT).await?;
+        Ok(Access { nodes, cluster_id, ca, token })
     }
 
     /// Returns the addresses of all nodes for each client. A client prefers its first address.
@@ -60,7 +62,12 @@ async fn create_token(cluster: &LocalCluster) -> Result<Secret, Failure> {
 /// Creates accounts that may go below zero, so that the ledger's rules refuse no ride.
 async fn create_accounts(cluster: &LocalCluster) -> Result<(), Failure> {
     let failed = |error: ClientError| Failure::general(format!("failed to create the accounts: {error}"));
-    let config = ClientConfig { transport: cluster.transport()?, deadline: TIMEOUT, ..ClientConfig::default() };
+    let config = ClientConfig {
+        transport: cluster.transport()?,
+        deadline: TIMEOUT,
+        learns_cluster_id: true,
+        ..ClientConfig::default()
+    };
     let client = Client::connect(cluster.client_addresses(), config).map_err(failed)?;
 
     let account = |id: u32| Account { id: AccountId(id.into()), ledger: LEDGER, code: 1, ..Account::default() };

@@ -3,7 +3,7 @@
 //! The generator of an HTTP library is a child process, with this protocol:
 //!
 //! ```text
-//!     environment       JANGBU_CA and JANGBU_TOKEN
+//!     environment       JANGBU_CA, JANGBU_TOKEN and JANGBU_CLUSTER_ID
 //!     arguments         for each client, the nodes' addresses, separated by commas
 //!     standard input    for each ride, a line:  DUE_MS CLIENT_INDEX TRANSACTION_ID RIDER DRIVER
 //!                       then the line `run`, which starts the clock at 0
@@ -98,6 +98,7 @@ impl Generator {
             return rust_generator::connect(access, clients_count).map(Generator::Rust);
         };
         command.env("JANGBU_CA", &access.ca).env("JANGBU_TOKEN", access.token.reveal());
+        command.env("JANGBU_CLUSTER_ID", &access.cluster_id);
         command.args(access.addresses(clients_count).iter().map(|nodes| nodes.join(",")));
         // In a process group of its own, the generator doesn't get the terminal's Ctrl-C, which this program handles.
         command.process_group(0).kill_on_drop(true);

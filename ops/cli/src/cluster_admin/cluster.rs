@@ -1,6 +1,9 @@
 //! `jangbu cluster`: creates a cluster, shows its status and health, and resolves problems with its time.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
+use jangbu_client::ClusterId;
 use jangbu_cluster::{
     connection::GlobalOptions,
     health::{Health, health_text},
@@ -22,8 +25,12 @@ pub enum Command {
         /// Comma-separated peer addresses of all nodes (host:port).
         #[arg(value_delimiter = ',', required = true)]
         peers: Vec<String>,
+        /// Use this cluster id instead of a random one. Use it only for development: clients can't tell two clusters
+        /// with the same id apart.
+        #[arg(long, value_name = "ID")]
+        new_cluster_id: Option<ClusterId>,
     },
-    /// Show the status of each node.
+    /// Show the status of each node, and the cluster's id.
     #[command(after_help = "Examples:\n  jangbu cluster status\n  jangbu cluster status -o json")]
     Status,
     /// Check that every node is ready, a leader is elected, writes aren't suspended, and the replicas agree. Exits with
@@ -47,12 +54,13 @@ pub enum Command {
 impl Command {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
-            Command::Init { peers } => {
+            Command::Init { peers, new_cluster_id } => {
                 if global.cluster_id.is_some() {
                     return Err(Failure::usage("a new cluster generates its own id")
                         .advise("omit --cluster-id and unset JANGBU_CLUSTER_ID"));
                 }
-                let reply = global.operator(&global.endpoints()?[0])?.initialize(peers).await?;
+                let operator = global.operator(&global.endpoints()?[0])?;
+                let reply = operator.initialize(peers, new_cluster_id).await?;
                 member::show(global.output, &reply)
             }
             Command::Status => {
@@ -73,7 +81,8 @@ impl Command {
     }
 }
 
-/// Formats a table with a row for each node: its status, or the reason why the status is missing.
+/// Formats a table with a row for each node: its status, or the reason why the status is missing. The cluster's id
+/// follows the table.
 fn status_text(nodes: &[Node]) -> String {
     let newest = newest_status(nodes);
     let role = |status: &NodeStatus| match newest {
@@ -107,7 +116,7 @@ fn status_text(nodes: &[Node]) -> String {
             },
         ],
     });
-    output::table(
+    let mut text = output::table(
         &[
             "node",
             "data centre",
@@ -122,7 +131,13 @@ fn status_text(nodes: &[Node]) -> String {
             "ready",
         ],
         rows,
-    )
+    );
+    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
+    let ids: BTreeSet<&str> = statuses.map(|status| status.cluster_id.as_str()).filter(|id| !id.is_empty()).collect();
+    for id in ids {
+        text += &format!("\n\ncluster id: {id}");
+    }
+    text
 }
 
 #[cfg(test)]

@@ -53,13 +53,14 @@ A cluster keeps the options that it was created with, and refuses to start with 
     Stop(StopArgs),
     /// Show which nodes are running, and their state.
     Status(DirArg),
-    /// Print shell variables containing the cluster's addresses and credentials.
+    /// Print shell variables containing the cluster's addresses, id and credentials.
     #[command(after_help = "Examples:
   # use `jangbu` from any directory, or run the client library examples
   eval \"$(jangbu dev env)\"
   python3 clients/python/examples/pay.py
 
 JANGBU_GRPC_ENDPOINTS and JANGBU_HTTP_ENDPOINTS contain the comma-separated addresses of the two APIs.
+JANGBU_CLUSTER_ID is read from a node, so the cluster must be running.
 The certificate has all roles.")]
     Env(DirArg),
     /// Kill a node with SIGKILL to simulate a crash.
@@ -217,7 +218,7 @@ impl Command {
             Command::Start(args) => run_start(&args, output, timeout).await,
             Command::Stop(args) => run_stop(&args, output, timeout).await,
             Command::Status(args) => run_status(&args, output, timeout).await,
-            Command::Env(args) => run_env(&args, output),
+            Command::Env(args) => run_env(&args, output, timeout).await,
             Command::Kill(args) => run_kill(&args, output, timeout).await,
             Command::Restart(args) => run_restart(&args, output, timeout).await,
         }
@@ -252,9 +253,15 @@ async fn run_status(args: &DirArg, output: Output, timeout: Duration) -> Result<
     status.verdict()
 }
 
-fn run_env(args: &DirArg, output: Output) -> Result<(), Failure> {
+async fn run_env(args: &DirArg, output: Output, timeout: Duration) -> Result<(), Failure> {
     let cluster = LocalCluster::existing(&args.dir)?;
-    output::show(output, &variables(&cluster), |variables| {
+    let mut variables = variables(&cluster);
+    if let Ok(id) = cluster_id(&cluster, timeout).await {
+        variables.insert("JANGBU_CLUSTER_ID", id);
+    } else {
+        output::note("JANGBU_CLUSTER_ID is omitted, because no running node belongs to a cluster");
+    }
+    output::show(output, &variables, |variables| {
         let lines = variables.iter().map(|(name, value)| format!("export {name}={}", output::shell_word(value)));
         lines.collect::<Vec<_>>().join("\n")
     })
@@ -357,6 +364,19 @@ fn variables(cluster: &LocalCluster) -> BTreeMap<&'static str, String> {
         }
     }
     variables
+}
+
+/// Asks the running nodes for the cluster's id. The directory doesn't record the id, because a recovery changes it.
+pub async fn cluster_id(cluster: &LocalCluster, timeout: Duration) -> Result<String, Failure> {
+    for node in &cluster.nodes {
+        if cluster.process(node).is_some()
+            && let Ok(status) = ask(cluster, node, timeout).await
+            && !status.cluster_id.is_empty()
+        {
+            return Ok(text::hex(&status.cluster_id));
+        }
+    }
+    Err(Failure::new(Kind::Unavailable, "no running node belongs to a cluster"))
 }
 
 /// Returns a command that shows how to reach the HTTP API. It only reads, because tutorials and imports need an empty
@@ -476,7 +496,7 @@ pub async fn initialize(cluster: &LocalCluster, nodes: &[Node], timeout: Duratio
         }
     }
     let peer_addresses = nodes.iter().map(|node| node.peer.clone()).collect();
-    cluster.operator(&nodes[0], timeout)?.initialize(peer_addresses).await.map(drop)
+    cluster.operator(&nodes[0], timeout)?.initialize(peer_addresses, None).await.map(drop)
 }
 
 pub async fn wait_ready(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
