@@ -228,6 +228,16 @@ class Contents(Case):
         )
         self.assert_balances_are_the_ledgers()
 
+    def test_the_account_that_pays_for_a_refund_is_not_a_payer_of_the_order(self):
+        books = self.open_shop()
+        goodwill = step("refund", "order", refund_id="a", items=[dict(name="goods", amount="700")], paid_by=FEES)
+        books.create("steps", [step("pay", "order", items=[item(3000, to=MERCHANT)]), goodwill])
+        books.copy()
+
+        self.assert_rows("SELECT amount, refunded FROM transactions", "3000,700")
+        self.assert_rows("SELECT sum(amount), sum(refunded) FROM turnover WHERE code = 3", "3000,700")
+        self.assert_balances_are_the_ledgers()
+
     def test_the_total_of_an_order_is_what_its_payers_paid(self):
         books = self.open_shop()
         goods = item(3000, to=MERCHANT)
