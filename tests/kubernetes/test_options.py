@@ -64,7 +64,7 @@ class Options(unittest.TestCase):
 
     def test_the_commands_of_the_notes_work(self):
         commands = re.findall(r"^  (kubectl -n \S+ (?:get|exec) .*)", self.notes, re.M)
-        self.assertEqual(len(commands), 4)
+        self.assertEqual(len(commands), 5)
         for command in commands:
             run("sh", "-c", command, cwd=self.release.directory)
 
