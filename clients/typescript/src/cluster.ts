@@ -397,7 +397,10 @@ function errorOf(
   const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a Jangbu error response");
   const idInPath = /^\/v1\/(?:accounts|transfers)\/(\d+)/.exec(path)?.[1];
-  const isOwn = problem.id === idInPath && problem.transaction_id === transactionId;
+  // An error of a statement has the account's id only if the account wasn't found.
+  const idOfStatement = /\/accounts\/(\d+)\/statement\?/.exec(path)?.[1];
+  const hasOwnId = problem.id === idInPath || (idOfStatement !== undefined && problem.id === idOfStatement);
+  const isOwn = hasOwnId && problem.transaction_id === transactionId;
   if (!isOwn) throw new TypeError("the error belongs to a different request");
   const message = problem.detail ?? problem.title ?? reason;
 

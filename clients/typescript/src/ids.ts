@@ -57,19 +57,19 @@ export class IdGenerator {
  * The key must be in Unicode form NFC, because keys that look the same would otherwise lead to different accounts.
  */
 export function accountId(secret: Uint8Array, ledger: number, key: string): bigint {
-  const id = uncheckedAccountId(secret, ledger, key);
+  const id = accountIdUnchecked(secret, ledger, key);
   if (key !== key.normalize("NFC")) {
     throw new InvalidRequest(
       "key",
       `isn't in Unicode form NFC: normalize new keys with key.normalize("NFC"). ` +
-        "To reach an account that was created with this key, use uncheckedAccountId",
+        "To reach an account that was created with this key, use accountIdUnchecked",
     );
   }
   return id;
 }
 
 /** Derives the same id as `accountId`, but accepts a key that isn't in form NFC. Use it only for existing accounts. */
-export function uncheckedAccountId(secret: Uint8Array, ledger: number, key: string): bigint {
+export function accountIdUnchecked(secret: Uint8Array, ledger: number, key: string): bigint {
   if (!(secret instanceof Uint8Array) || secret.length < SECRET_BYTES_MIN) {
     throw new InvalidRequest("secret", `must be a Uint8Array of at least ${SECRET_BYTES_MIN} bytes`);
   }

@@ -5,7 +5,7 @@ export {
   AlreadyBooked, HistoryChanged, HoldEnded, InvalidRequest, JangbuError, NotAllowed, OutcomeUnknown, Overloaded,
   Refused, StepRefused, Unavailable,
 } from "./errors.ts";
-export { IdGenerator, accountId, uncheckedAccountId } from "./ids.ts";
+export { IdGenerator, accountId, accountIdUnchecked } from "./ids.ts";
 export { ALL } from "./records.ts";
 export { Steps } from "./steps.ts";
 

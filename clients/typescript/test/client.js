@@ -38,8 +38,12 @@ async function start(t, settings) {
       response.writeHead(429, { "Content-Type": "application/problem+json" });
       respond({ reason: "OVERLOADED", done: "no", ...problem });
     };
+    const absent = (problem) => {
+      response.writeHead(404, { "Content-Type": "application/problem+json" });
+      respond({ reason: "NOT_FOUND", done: "no", read_at: {}, ...problem });
+    };
     const { url, headers } = request;
-    return { url, headers, body, ids: results?.map(({ id }) => id), create, respond, overload };
+    return { url, headers, body, ids: results?.map(({ id }) => id), create, respond, overload, absent };
   };
   return { client, next };
 }
@@ -224,6 +228,13 @@ test("a statement and a list of accounts send their filters, of which 0 is a bou
   (await next()).respond({ accounts: [{ id: "7", ledger_name: "eur" }] });
   assert.match(first.url, /^\/v1\/ledgers\/eur\/accounts\?kind=wallet&min_balance=-5&max_balance=0&/);
   assert.deepEqual(await accounts, [{ id: 7n, ledgerName: "eur" }]);
+});
+
+test("an unknown id has no statement", async (t) => {
+  const { client, next } = await start(t);
+  const statement = client.ledger("eur").statement(7n);
+  (await next()).absent({ id: "7" });
+  assert.equal(await statement, undefined);
 });
 
 test("a status that a newer node has added passes unchanged", async (t) => {

@@ -5,7 +5,7 @@ import crypto from "node:crypto";
 import { syncBuiltinESMExports } from "node:module";
 import { test } from "node:test";
 
-import { IdGenerator, accountId, uncheckedAccountId } from "jangbu";
+import { IdGenerator, accountId, accountIdUnchecked } from "jangbu";
 
 test("ids differ even if the process's own generator repeats itself", { skip: process.platform !== "linux" }, (t) => {
   // Clones of a memory snapshot have the same clock, and get the same bytes from `node:crypto`.
@@ -19,7 +19,7 @@ test("ids differ even if the process's own generator repeats itself", { skip: pr
 test("a key that isn't in form NFC is refused, and its account can still be reached", () => {
   const secret = Buffer.alloc(16, 1);
   const [composed, decomposed] = ["caf\u00e9", "cafe\u0301"];
-  assert.throws(() => accountId(secret, 700, decomposed), { field: "key", message: /NFC.* uncheckedAccountId/ });
-  assert.equal(uncheckedAccountId(secret, 700, composed), accountId(secret, 700, composed));
-  assert.notEqual(uncheckedAccountId(secret, 700, decomposed), accountId(secret, 700, composed));
+  assert.throws(() => accountId(secret, 700, decomposed), { field: "key", message: /NFC.* accountIdUnchecked/ });
+  assert.equal(accountIdUnchecked(secret, 700, composed), accountId(secret, 700, composed));
+  assert.notEqual(accountIdUnchecked(secret, 700, decomposed), accountId(secret, 700, composed));
 });

@@ -113,8 +113,8 @@ test("with nock loaded, calls reach nodes and mocks, and a write that was cut is
   const { default: nock } = await import("nock");
   t.after(() => nock.restore());
   nock("https://127.0.0.3:7403").put("/v1/transfers/7").query(true).reply(200, { id: "7", status: "exists" });
-  const client = new Client("127.0.0.3:7403", { clusterId });
-  assert.equal((await client.createTransfer(payment(7n))).status, "exists");
+  const mocked = new Client("127.0.0.3:7403", { clusterId });
+  assert.equal((await mocked.createTransfer(payment(7n))).status, "exists");
 
   const { client, requests } = await startWithTls(t, ([id], response) => id === "9" && response.destroy());
   for (const id of [7n, 8n]) assert.equal((await client.createTransfer(payment(id))).status, "created");
