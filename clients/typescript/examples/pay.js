@@ -1,13 +1,17 @@
-// Opens two accounts and pays from one to the other: node examples/pay.js
-// Its cluster: JANGBU_HTTP_ENDPOINTS, the listen.api of each node, separated by commas.
-// Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
+// Tops up a wallet and pays for an order, in a declared ledger. It is safe to run again:
+//
+//     eval "$(jangbu dev env)"
+//     jangbu ledger apply clients/rust/examples/eur.toml
+//     node clients/typescript/examples/pay.js
 import { Client } from "jangbu";
 
 const client = Client.fromEnv();
-for (const id of [1n, 2n]) await client.createAccount({ id, ledger: 700, code: 1 });
+const eur = client.ledger("eur");
+await eur.pay("top-up-1", [{ amount: 50_00n, sources: [{ accountId: "bank" }], to: "wallet:alice" }]);
 
-// In an application, this is the order's number. A retry with the same number never moves money twice.
-const order = `order-${client.nextId()}`;
-const goods = { name: "goods", amount: 50_000n, code: 1, sources: [{ accountId: 1n }], to: 2n };
-const paid = await client.transactions(700).pay(order, [goods]);
-console.log(order, paid.status, paid.amounts);
+const splits = [{ accountId: "fees", kind: "fee", share: "10/100" }];
+const sources = [{ accountId: "wallet:alice" }];
+const paid = await eur.pay("order:17", [{ name: "food", amount: 12_00n, sources, to: "restaurant:luigi", splits }]);
+const wallet = await eur.account("wallet:alice");
+console.log(`${paid.status} ${wallet.balance}`);
+client.close();

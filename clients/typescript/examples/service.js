@@ -1,97 +1,51 @@
-// A web service that takes payments, and pays each order once, whenever it is killed.
+// A web service that takes payments, and pays each order once, even if it is killed at any moment.
 //
-//     JANGBU_CA=FILE JANGBU_TOKEN=TOKEN node examples/service.js JOURNAL PORT NODE…
-//     curl -X POST 'localhost:PORT/orders/A-17?from=1&to=2&amount=50000'
+//     eval "$(jangbu dev env)"
+//     jangbu ledger apply clients/rust/examples/eur.toml
+//     node clients/typescript/examples/service.js eur 8080
+//     curl -X POST localhost:8080/customers/alice/orders/18/pizza
 //
-// 1. The order is stored.
-// 2. The order is paid. Its number is the transaction's id, which makes every repetition safe.
-// 3. The outcome is stored.
-//
-// If the service dies or learns no outcome in between, the order stays `open`, and step 2 is repeated with the
-// same id: at the next start, every few seconds, and when the customer asks again.
+// The service stores nothing. The request determines the transaction's id and body, so the customer's app resends it
+// until the response is 200 or a refusal. A real service takes the customer from the session, and the price from a
+// signed quote, as examples/marketplace in Jangbu's repository does.
 
-import { existsSync, fdatasyncSync, openSync, readFileSync, writeSync } from "node:fs";
 import { createServer } from "node:http";
-import { unescape } from "node:querystring";
 
-import { ALL, AlreadyBooked, Client, JangbuError, StepRefused } from "jangbu";
+import { AlreadyBooked, Client, InvalidRequest, JangbuError, StepRefused } from "jangbu";
 
-/** Stands for your database: a file of JSON lines, of which the last one of each order counts. */
-class Orders {
-  #orders = new Map();
+const PRICES = new Map([["pizza", 12_00n], ["salad", 8_50n]]);
+const ROUTE = /^\/customers\/([\w-]+)\/orders\/([\w-]+)\/(\w+)$/;
 
-  constructor(path) {
-    const lines = existsSync(path) ? readFileSync(path, "utf8").split("\n") : [];
-    for (const line of lines) {
-      // A line without its end was being written when the service died, and nothing was done for it yet.
-      if (line.endsWith("}")) this.#keep(JSON.parse(line));
-    }
-    this.file = openSync(path, "a");
-  }
+const [ledgerName, port] = process.argv.slice(2);
+const ledger = Client.fromEnv().ledger(ledgerName);
 
-  get = (number) => this.#orders.get(number);
-  open = () => [...this.#orders.values()].filter(({ state }) => state === "open");
-
-  /** Returns when the order is on the disk: a paid order must never be forgotten. */
-  store(order) {
-    writeSync(this.file, `\n${JSON.stringify(order)}`);
-    fdatasyncSync(this.file);
-    return this.#keep(order);
-  }
-
-  #keep(order) {
-    this.#orders.set(order.number, order);
-    return order;
-  }
-}
-
-const [path, port, ...nodes] = process.argv.slice(2);
-const { JANGBU_CA: caFile, JANGBU_TOKEN: token } = process.env;
-const client = new Client(nodes, { caFile, token });
-const orders = new Orders(path);
-
-/** Pays an open order, or finds that it was paid. Returns the order. */
-async function settle(order) {
-  if (order.state !== "open") return order;
-  const sources = [{ accountId: BigInt(order.from) }];
-  const item = { amount: BigInt(order.amount), code: 1, sources, to: BigInt(order.to) };
+/** Pays for an order, or finds that it was paid. Returns the status and the text of the response. */
+async function checkOut(customer, order, amount) {
+  const sources = [{ accountId: `wallet:${customer}` }];
+  const splits = [{ accountId: "fees", kind: "fee", share: "10/100" }];
+  const food = { name: "food", amount, sources, to: "restaurant:luigi", splits };
   try {
-    await client.transactions(700).pay(order.number, [item]);
-    return orders.store({ ...order, state: "paid" });
+    await ledger.pay(`order:${customer}:${order}`, [food]);
+    return { status: 200, text: "paid" };
   } catch (error) {
-    if (error instanceof AlreadyBooked) return orders.store({ ...order, state: "another order has this number" });
-    if (error instanceof StepRefused) return orders.store({ ...order, state: error.cause });
+    if (error instanceof StepRefused) return { status: 402, text: `declined: ${error.cause}` };
+    if (error instanceof AlreadyBooked) return { status: 409, text: "this order was already paid, for another dish" };
+    if (error instanceof InvalidRequest) return { status: 400, text: error.message };
     if (!(error instanceof JangbuError)) throw error;
-    // No outcome yet. `Unavailable`, too, says nothing about earlier attempts with this id.
-    console.error(`order ${order.number} stays open: ${error.message}`);
-    return order;
+    // Never report a failure here. Even after `Unavailable`, an earlier request may have paid the order.
+    console.error(error.message);
+    return { status: 503, text: "the outcome isn't known yet: send the same request again" };
   }
 }
 
-async function pay(number, { from, to, amount }) {
-  const order = orders.get(number) ?? orders.store({ number, from, to, amount, state: "open" });
-  if (order.from !== from || order.to !== to || order.amount !== amount) return "another order has this number";
-  return (await settle(order)).state;
-}
-
-async function settleOpen() {
-  for (const order of orders.open()) await settle(order);
-  setTimeout(settleOpen, 5_000);
-}
-
-createServer(async (request, response) => {
-  // Neither `new URL` nor `decodeURIComponent`: they throw on what a caller may send.
-  const [, target = "", query] = /^([^?]*)(.*)$/.exec(request.url ?? "") ?? [];
-  const [, number] = /^\/orders\/([A-Za-z0-9][\w-]{0,63})$/.exec(unescape(target)) ?? [];
-  const { from = "", to = "", amount = "" } = Object.fromEntries(new URLSearchParams(query));
-  // Checked before it is stored: an order that can't be paid would stay open for ever.
-  const isNumber = (text) => /^\d+$/.test(text) && BigInt(text) > 0n && BigInt(text) < ALL;
-  if (request.method !== "POST" || !number || ![from, to, amount].every(isNumber) || BigInt(from) === BigInt(to)) {
-    response.writeHead(400).end("POST /orders/NUMBER with from, a different to, and amount, each from 1 to 2^128 - 2");
+const server = createServer(async (request, response) => {
+  const [, customer, order, dish = ""] = ROUTE.exec(request.url ?? "") ?? [];
+  const amount = PRICES.get(dish);
+  if (request.method !== "POST" || !amount) {
+    response.writeHead(404).end("POST /customers/KEY/orders/NUMBER/DISH");
     return;
   }
-  const state = await pay(number, { from, to, amount });
-  // 202: "we are on it, ask again", and never "it failed".
-  response.writeHead({ paid: 200, open: 202 }[state] ?? 409).end(state);
-}).listen(Number(port), "127.0.0.1");
-settleOpen();
+  const { status, text } = await checkOut(customer, order, amount);
+  response.writeHead(status).end(text);
+});
+server.listen(Number(port), "127.0.0.1", () => console.log(JSON.stringify(server.address())));

@@ -4,14 +4,16 @@
 //     node --test test/cluster.js
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
+import { once } from "node:events";
 import { after, test } from "node:test";
 import { fileURLToPath } from "node:url";
 
 import { ALL, Client, Steps } from "jangbu";
 
 const DECLARATION = fileURLToPath(new URL("eur.toml", import.meta.url));
+const SERVICE = fileURLToPath(new URL("../examples/service.js", import.meta.url));
 
 const client = Client.fromEnv({ timeoutMs: 60_000 });
 after(() => client.close());
@@ -118,4 +120,27 @@ test("a transaction that was declined and then voided keeps its refusal", async 
   await eur.void("order");
   const { state, refusal } = await eur.get("order");
   assert.deepEqual([state, refusal.cause], ["voided", "exceeds_credits"]);
+});
+
+/** Starts the example service. `order` sends an order of Alice, and resolves to the response's status. */
+async function startService(t, ledgerName) {
+  const service = spawn(process.execPath, [SERVICE, ledgerName, "0"], { stdio: ["ignore", "pipe", "inherit"] });
+  t.after(() => service.kill());
+  const [address] = await once(service.stdout, "data");
+  const orders = `http://127.0.0.1:${JSON.parse(address).port}/customers/alice/orders`;
+  const order = async (path) => (await fetch(`${orders}/${path}`, { method: "POST" })).status;
+  return { service, order };
+}
+
+test("the example service pays each order once, although it is killed", { timeout: 120_000 }, async (t) => {
+  const { eur, name } = await newLedger();
+  const paths = ["1/pizza", "2/pizza", "3/pizza", "4/pizza"];
+  const killed = await startService(t, name);
+  await Promise.any(paths.map(killed.order));
+  killed.service.kill("SIGKILL");
+
+  const { order } = await startService(t, name);
+  assert.deepEqual(await Promise.all(paths.map(order)), [200, 200, 200, 200]);
+  assert.deepEqual(await Promise.all(["1/salad", "5/pizza", "6/soup"].map(order)), [409, 402, 404]);
+  assert.deepEqual(await balancesOf(eur, ["wallet:alice"]), [2_00n]);
 });
