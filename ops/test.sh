@@ -179,7 +179,7 @@ suite_http() {
 
 suite_ecosystems() {
     build_for "all programs" --bins
-    build_for "the Rust example with names" --example pay_by_name
+    build_for "the Rust example with names" --example pay
     stage "one example in seven forms" clients/test.sh --example
     stage "generated clients for PHP and Ruby" clients/test.sh --generated
     stage "the TypeScript package" clients/typescript/test/package.sh
