@@ -197,6 +197,8 @@ class Api:
     status_groups: list[Names]
     #: The statuses and the reasons. They remain strings in each language, because a newer node may send others.
     enumerations: list[Names]
+    #: The values of each schema of statuses or reasons, by the schema's name.
+    choices: dict[str, list[str]]
 
     def field_names(self, *kinds: Kind) -> list[str]:
         """Returns the sorted names of the fields that have one of these kinds, in any record."""
@@ -215,7 +217,8 @@ def read_api(document: Json) -> Api:
         read_names("Reason", schemas["Reason"]),
         Names("Status", "The result statuses for accounts, transfers and steps.", statuses),
     ]
-    return Api(records, request_limits(records), groups, enumerations)
+    choices = {name: schemas[name]["enum"] for name in [*STATUS_SCHEMAS, "Reason"]}
+    return Api(records, request_limits(records), groups, enumerations, choices)
 
 
 def read_names(name: str, schema: Json) -> Names:

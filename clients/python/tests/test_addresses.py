@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from node import Credentials, Node
+from node import CLUSTER_ID, Credentials, Node
 from test_client import payment
 
 import jangbu
@@ -41,7 +41,9 @@ class Addresses(unittest.TestCase):
             hosts = addresses if host == name else [host]
             return [found for each in hosts for found in resolve(each, *arguments, **keywords)]
 
-        client = jangbu.Client([f"{name}:{self.port}"], ca=self.ca, timeout=timeout, attempt_timeout=60)
+        client = jangbu.Client(
+            [f"{name}:{self.port}"], cluster_id=CLUSTER_ID, ca=self.ca, timeout=timeout, attempt_timeout=60
+        )
         with client, patch("socket.getaddrinfo", resolve_name):
             return client.create_transfer(payment(1)).status
 

@@ -1,5 +1,7 @@
 """Invalid arguments and settings are refused before anything is sent."""
 
+import traceback
+import unicodedata
 from datetime import datetime
 from enum import Enum, IntEnum
 from uuid import UUID
@@ -27,6 +29,9 @@ def test_no_argument_of_a_read_changes_the_meaning_of_its_url(client):
         ("at", lambda value: client.get_balance_at(1, value)),
         ("after", lambda value: next(client.events(after=value))),
         ("ledger", lambda value: next(client.events(ledger=value))),
+        ("account", client.ledger("eur").statement),
+        ("until", lambda value: client.ledger("eur").statement("bank", until=value)),
+        ("kind", client.ledger("eur").accounts),
         ("since", lambda value: client.query_transfers(since=value)),
         ("limit", lambda value: client.query_transfers(limit=value)),
     ]:
@@ -78,6 +83,38 @@ def test_from_env_needs_nodes_ignores_empty_variables_and_prefers_arguments(monk
     with pytest.raises(jangbu.InvalidRequest, match="cluster_id"):
         jangbu.Client.from_env()
     assert isinstance(jangbu.AsyncClient.from_env(cluster_id="a1" * 16), jangbu.AsyncClient)
+
+
+def test_the_constructor_reads_the_cluster_id_from_the_environment(monkeypatch):
+    monkeypatch.setenv("JANGBU_CLUSTER_ID", "")
+    with pytest.raises(jangbu.InvalidRequest, match="cluster_id: is required for writes"):
+        jangbu.Client(["127.0.0.1:1"]).ledger("eur").open("bank")
+
+    monkeypatch.setenv("JANGBU_CLUSTER_ID", "a1" * 16)
+    client = jangbu.Client(["127.0.0.1:1"])
+    client.close()
+    with pytest.raises(jangbu.Unavailable, match="the client is closed"):
+        client.ledger("eur").open("bank")
+
+
+@pytest.mark.parametrize("setting", ["token_file", "read_token_file", "ca", "certificate", "key"])
+@pytest.mark.parametrize("value", ["s3cr3t", "-----BEGIN PRIVATE KEY-----\n" + "s3cr3t" * 100, "s3cr3t\0"])
+def test_an_error_about_a_credential_file_does_not_repeat_the_setting(setting, value):
+    settings = {"certificate": __file__, setting: value}
+    with pytest.raises(jangbu.InvalidRequest) as raised:
+        jangbu.Client(["127.0.0.1:1"], **settings)
+    assert raised.value.field == setting
+    assert "s3cr3t" not in "".join(traceback.format_exception(raised.value))
+    assert raised.value.__context__ is None
+
+
+def test_a_key_that_is_not_in_form_nfc_derives_an_id_only_as_bytes():
+    secret = b"0123456789abcdef"
+    decomposed = unicodedata.normalize("NFD", "지갑")
+    with pytest.raises(jangbu.InvalidRequest, match=r"key: must be in Unicode form NFC.*key\.encode\(\)"):
+        jangbu.account_id(secret, 410, decomposed)
+    assert jangbu.account_id(secret, 410, "지갑".encode()) == jangbu.account_id(secret, 410, "지갑")
+    assert jangbu.account_id(secret, 410, decomposed.encode()) != jangbu.account_id(secret, 410, "지갑")
 
 
 def test_a_refusal_names_the_invalid_field(client):
@@ -137,6 +174,8 @@ def test_a_refusal_names_the_invalid_field(client):
         (r"conditions\[0\].max_balance", lambda: capture_if(max_balance=5.0)),
         (r"conditions\[0\].max_debits", lambda: capture_if(max_debits=-1)),
         (r"conditions\[0\].max_credits", lambda: capture_if(max_credits=True)),
+        ("paid_by", lambda: orders.refund("a", "b", jangbu.ALL, paid_by="17")),
+        ("min_balance", lambda: client.ledger("eur").accounts("wallet", min_balance=0.0)),
         ("account", lambda: jangbu.Condition.unchanged(None)),
         ("ledger", lambda: jangbu.Steps("700")),
         (r"steps\[0\]", lambda: client.together([jangbu.Steps(700).void("a")])),
@@ -149,19 +188,13 @@ def test_a_refusal_names_the_invalid_field(client):
             call()
 
 
-def test_an_unknown_filter_or_option_is_refused_by_name(client):
-    orders, items = client.transactions(700), [jangbu.Item(amount=5)]
-    conditions = [jangbu.Condition(1, max_debits=5)]
+def test_an_unknown_filter_is_refused_by_name(client):
     for message, call in [
         ("refrence: is not a filter", lambda: client.query_transfers(refrence="A-17")),
         ("side: is not a filter", lambda: client.query_transfers(reference="A-17", side="debit")),
         ("open: is not a filter", lambda: client.query_accounts(open=True)),
         ("reference: is not a filter", lambda: client.account_transfers(1, reference="A-17")),
         ("timeout: .*with_timeout", lambda: client.query_transfers(reference="A-17", timeout=5)),
-        ("timeout: ", lambda: orders.pay("a", items, timeout=60)),
-        ("effective_at: ", lambda: orders.hold("a", items, effective_at=10**18)),
-        ("effective_at: ", lambda: orders.void("a", effective_at=10**18)),
-        ("conditions: ", lambda: jangbu.Steps(700).void("a", conditions=conditions)),
     ]:
         with pytest.raises(jangbu.InvalidRequest, match=f": {message}"):
             call()

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from node import Node
+from node import CLUSTER_ID, Node
 
 import jangbu
 
@@ -56,7 +56,8 @@ class Client(unittest.IsolatedAsyncioTestCase):
         self.node = Node(0, answers, record)
         self.addCleanup(self.node.close)
         self.addCleanup(self.gate.set)
-        client = kind([f"http://{self.node.address}"], timeout=30, attempt_timeout=30, batches_max=1, **settings)
+        settings.update(cluster_id=CLUSTER_ID, timeout=30, attempt_timeout=30, batches_max=1)
+        client = kind([f"http://{self.node.address}"], **settings)
         (self.addAsyncCleanup if kind is jangbu.AsyncClient else self.addCleanup)(client.close)
         return client
 

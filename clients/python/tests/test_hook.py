@@ -16,7 +16,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from node import Node
+from node import CLUSTER_ID, Node
 from test_client import payment, start_in_separate_turns, until
 
 import jangbu
@@ -81,6 +81,7 @@ class Traces(unittest.IsolatedAsyncioTestCase):
     def client(self, kind, batching):
         asyncio.get_running_loop().slow_callback_duration = 60  # loading certificates blocks the loop
         settings = {"timeout": 60, "attempt_timeout": 60, "connections_max": 2, "batching": batching}
+        settings["cluster_id"] = CLUSTER_ID
         with self.tracer.start_as_current_span("caller that makes the client"):
             return kind([f"http://{self.node.address}"], on_attempt=tracing_hook(self.tracer), **settings)
 
@@ -158,7 +159,7 @@ class Hook(unittest.IsolatedAsyncioTestCase):
 
     async def test_the_attempt_of_a_cancelled_call_ends_with_its_timeout(self):
         asyncio.get_running_loop().slow_callback_duration = 60  # loading certificates blocks the loop
-        async with jangbu.AsyncClient([self.start(["hang"])], on_attempt=self.observe) as client:
+        async with jangbu.AsyncClient([self.start(["hang"])], cluster_id=CLUSTER_ID, on_attempt=self.observe) as client:
             call = asyncio.create_task(client.create_transfer(payment(1)))
             await until(lambda: self.requests)
             call.cancel()
@@ -186,7 +187,7 @@ class Hook(unittest.IsolatedAsyncioTestCase):
             attempt.headers.update({"caller": "1", name: faults[name]})
             return fail() if name == "raise" else fail
 
-        with jangbu.Client([self.start(["created"] * len(faults))], on_attempt=hook) as client:
+        with jangbu.Client([self.start(["created"] * len(faults))], cluster_id=CLUSTER_ID, on_attempt=hook) as client:
             for name in faults:
                 with self.assertLogs("jangbu", "WARNING") as logged:
                     self.assertEqual(client.create_transfer(payment(1)).status, "created")

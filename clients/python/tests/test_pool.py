@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from node import Credentials, Node
+from node import CLUSTER_ID, Credentials, Node
 from test_client import payment, until
 
 import jangbu
@@ -54,7 +54,14 @@ class Pool(unittest.IsolatedAsyncioTestCase):
     def client(self, *nodes, kind=jangbu.AsyncClient):
         asyncio.get_running_loop().slow_callback_duration = 60  # loading certificates blocks the loop
         files = self.credentials.files({"ca": "ca.pem", "certificate": "client.pem", "key": "client.key"})
-        client = kind([node.address for node in nodes], timeout=30, attempt_timeout=30, batching=False, **files)
+        client = kind(
+            [node.address for node in nodes],
+            cluster_id=CLUSTER_ID,
+            timeout=30,
+            attempt_timeout=30,
+            batching=False,
+            **files,
+        )
         (self.addAsyncCleanup if kind is jangbu.AsyncClient else self.addCleanup)(client.close)
         return client
 

@@ -37,5 +37,13 @@ def test_a_record_returns_to_the_json_that_it_was_read_from():
         "booked": True,
         "items": [{"name": "", "amount": "0"}],
         "legs": [transfer],
+        "balances": [{"account_id": ID, "balance": "-5", "debits_pending": "0", "credits_pending": "0"}],
     }
     assert jangbu.StepResult.from_json(result).to_json() == result
+
+
+def test_values_that_only_a_newer_node_knows_are_kept():
+    fields = {"ledger": 700, "transaction_id": "a", "booked": False, "items": []}
+    result = jangbu.StepResult.from_json({**fields, "step": "new_step", "status": "new_status", "state": "new_state"})
+    assert (result.step, result.status, result.state) == ("new_step", "new_status", "new_state")
+    assert jangbu.Transfer.from_json({"id": ID, "flags": ["new_flag"]}).flags == ("new_flag",)

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from node import Node
+from node import CLUSTER_ID, Node
 from test_client import payment, until
 
 import jangbu
@@ -39,7 +39,9 @@ class Lookups(unittest.IsolatedAsyncioTestCase):
         node = Node(0, [{"result": "created", "then": "close"}] * 9, lambda _: None)
         self.addCleanup(node.close)
         port = node.listener.getsockname()[1]
-        client = jangbu.AsyncClient([f"http://{name}:{port}" for name in names], attempt_timeout=0.5)
+        client = jangbu.AsyncClient(
+            [f"http://{name}:{port}" for name in names], cluster_id=CLUSTER_ID, attempt_timeout=0.5
+        )
         self.addAsyncCleanup(client.close)
         return client
 

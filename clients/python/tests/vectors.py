@@ -242,7 +242,11 @@ def step(orders, call):
         arguments["items"] = {item.name: item.amount for item in reversed(arguments["items"])}
     if "refund_id" in call:
         arguments["refund_id"] = call["refund_id"]
-    return getattr(orders, call["call"])(call["transaction_id"], **arguments)
+    method = getattr(orders, call["call"])
+    # An option that a step doesn't have is a `TypeError`, and an error of the type checker.
+    for name in arguments.keys() - inspect.signature(method).parameters.keys():
+        raise jangbu.InvalidRequest(name, "is not an argument of this step")
+    return method(call["transaction_id"], **arguments)
 
 
 def keywords(fields):

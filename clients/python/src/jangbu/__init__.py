@@ -5,6 +5,7 @@ store it before the first attempt. Retrying the same call with the same id is al
 """
 
 from ._async_client import AsyncClient
+from ._async_transactions import AsyncTransactions
 from ._client import Client
 from ._codec import ALL
 from ._conditions import Condition
@@ -13,10 +14,24 @@ from ._hook import Attempt
 from ._ids import IdGenerator, account_id
 from ._items import Item, Source, Split
 from ._ledger import AsyncLedger, Ledger
+from ._literals import (
+    AccountFlag,
+    AccountType,
+    ChangeType,
+    CreateStatus,
+    ErrorReason,
+    HoldState,
+    LegRole,
+    StepKind,
+    StepStatus,
+    TransactionState,
+    TransferFlag,
+)
 from ._records import (
     Account,
     AccountKind,
     AccountLabel,
+    BalanceAfter,
     BalanceAt,
     BookedStep,
     ChangeEvent,
@@ -26,7 +41,10 @@ from ._records import (
     Hold,
     ItemAmount,
     ItemTotal,
+    KindAmount,
     Leg,
+    Line,
+    Statement,
     StepRefusal,
     StepResult,
     Transaction,
@@ -34,14 +52,17 @@ from ._records import (
     TransferKind,
 )
 from ._refused import AlreadyBooked, HoldEnded, Refused, StepRefused
+from ._step_builder import Steps
 from ._steps import Step
-from ._transactions import AsyncTransactions, Steps, Transactions
+from ._transactions import Transactions
 
 __all__ = [
-    "ALL", "Account", "AccountKind", "AccountLabel", "AlreadyBooked", "AsyncClient", "AsyncLedger", "AsyncTransactions",
-    "Attempt", "BalanceAt", "BookedStep", "ChangeEvent", "Client", "Condition", "Created", "Declaration", "Error",
-    "Events", "HistoryChanged", "Hold", "HoldEnded", "IdGenerator", "InvalidRequest", "Item", "ItemAmount", "ItemTotal",
-    "Ledger", "Leg", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused", "Source", "Split", "Step", "StepRefusal",
-    "StepRefused", "StepResult", "Steps", "Transaction", "Transactions", "Transfer", "TransferKind", "Unavailable",
-    "account_id",
+    "ALL", "Account", "AccountFlag", "AccountKind", "AccountLabel", "AccountType", "AlreadyBooked", "AsyncClient",
+    "AsyncLedger", "AsyncTransactions", "Attempt", "BalanceAfter", "BalanceAt", "BookedStep", "ChangeEvent",
+    "ChangeType", "Client", "Condition", "CreateStatus", "Created", "Declaration", "Error", "ErrorReason", "Events",
+    "HistoryChanged", "Hold", "HoldEnded", "HoldState", "IdGenerator", "InvalidRequest", "Item", "ItemAmount",
+    "ItemTotal", "KindAmount", "Ledger", "Leg", "LegRole", "Line", "NotAllowed", "OutcomeUnknown", "Overloaded",
+    "Refused", "Source", "Split", "Statement", "Step", "StepKind", "StepRefusal", "StepRefused", "StepResult",
+    "StepStatus", "Steps", "Transaction", "TransactionState", "Transactions", "Transfer", "TransferFlag",
+    "TransferKind", "Unavailable", "account_id",
 ]  # fmt: skip

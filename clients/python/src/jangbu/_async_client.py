@@ -5,17 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
-from typing import Any, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
 from . import _calls, _steps
+from ._async_transactions import AsyncTransactions
 from ._base import BaseClient
-from ._calls import Call, Filter
+from ._calls import Call
+from ._filters import AccountTransfersFilters, QueryFilters
 from ._ledger import AsyncLedger
 from ._records import Account, BalanceAt, Created, Declaration, Events, StepResult, Transfer
-from ._request import Ticket
 from ._steps import Step
-from ._transactions import AsyncTransactions
+from ._submit import async_event_pages, async_records
 from ._turn import current_turn
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -74,9 +79,10 @@ class AsyncClient(BaseClient):
         against: int,
         ledger: int,
         code: int,
-        **details: Any,
+        reference: str = "",
+        memo: str = "",
     ) -> Created:
-        transfer = _calls.close_period(id, closed_until, account, against, ledger, code, details)
+        transfer = _calls.close_period(id, closed_until, account, against, ledger, code, reference, memo)
         return await self.create_transfer(transfer)
 
     async def get_account(self, id: int) -> Account | None:
@@ -94,34 +100,33 @@ class AsyncClient(BaseClient):
     async def lookup_transfers(self, ids: Sequence[int]) -> list[Transfer]:
         return await self._call(_calls.lookup("transfers", Transfer, ids, self._read))
 
-    def account_transfers(self, id: int, *, limit: int | None = None, **filters: Filter) -> AsyncIterator[Transfer]:
-        return self._list(_calls.statement(id, limit, filters, self._read))
+    def account_transfers(
+        self, id: int, *, limit: int | None = None, **filters: Unpack[AccountTransfersFilters]
+    ) -> AsyncIterator[Transfer]:
+        return async_records(self._call, _calls.account_transfers(id, limit, filters, self._read))
 
-    def query_accounts(self, *, limit: int | None = None, **filters: Filter) -> AsyncIterator[Account]:
-        return self._list(_calls.pages("/v1/accounts", Account, limit, filters, self._read))
+    def query_accounts(self, *, limit: int | None = None, **filters: Unpack[QueryFilters]) -> AsyncIterator[Account]:
+        return async_records(self._call, _calls.search("accounts", Account, limit, filters, self._read))
 
-    def query_transfers(self, *, limit: int | None = None, **filters: Filter) -> AsyncIterator[Transfer]:
-        return self._list(_calls.pages("/v1/transfers", Transfer, limit, filters, self._read))
+    def query_transfers(self, *, limit: int | None = None, **filters: Unpack[QueryFilters]) -> AsyncIterator[Transfer]:
+        return async_records(self._call, _calls.search("transfers", Transfer, limit, filters, self._read))
 
-    async def events(
-        self, cursor: str = "0-0", *, after: int | datetime | None = None, ledger: int | None = None, wait: float = 10.0
+    def events(
+        self,
+        cursor: str = "0-0",
+        *,
+        after: int | datetime | None = None,
+        ledger: int | str | None = None,
+        wait: float = 10.0,
     ) -> AsyncIterator[Events]:
-        while True:
-            page = await self._call(_calls.poll(cursor, after, ledger, wait, self._read))
-            yield page
-            cursor = page.cursor
-
-    async def _list(self, page: Call[Any] | None) -> AsyncIterator[Any]:
-        while page:
-            records, page = await self._call(page)
-            for record in records:
-                yield record
+        poll = partial(_calls.poll, after=after, ledger=ledger, wait=wait, read=self._read)
+        return async_event_pages(self._call, cursor, poll)
 
     async def _call(self, call: Call[T]) -> T:
         """Submits a call, and waits until it ends. Returns its result, or raises its error."""
         dispatcher = self._dispatcher()
         loop = asyncio.get_running_loop()
-        ticket = Ticket(call, self._timeout, loop.create_future())
+        ticket = self._ticket(call, loop.create_future())
         turn = current_turn(dispatcher, loop)
         turn.add(ticket)
         try:

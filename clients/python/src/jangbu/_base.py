@@ -10,12 +10,14 @@ import ssl
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from ._calls import Call
 from ._cluster import Cluster
-from ._cluster_id import ClusterId
+from ._cluster_id import configured_cluster_id, missing_cluster_id
 from ._dispatcher import Dispatcher
 from ._errors import InvalidRequest
 from ._hook import AttemptHook
 from ._ids import IdGenerator
+from ._request import Ticket
 from ._tls import TlsSource
 from ._token import TokenSource
 
@@ -28,7 +30,6 @@ _VARIABLES = {
     "key": "JANGBU_KEY",
     "token": "JANGBU_TOKEN",
     "token_file": "JANGBU_TOKEN_FILE",
-    "cluster_id": "JANGBU_CLUSTER_ID",
 }
 
 
@@ -64,7 +65,7 @@ class BaseClient:
         token_file, read_token_file: a file to use instead of either token. It is reloaded when it changes.
         ca: the PEM file of the cluster's own CA.
         certificate, key: the PEM files of a client certificate. Like `ca`, they are reloaded when they change.
-        cluster_id: the cluster that the client is allowed to use. Defaults to that of the first node that responds.
+        cluster_id: the only cluster that the client may use. The default is `JANGBU_CLUSTER_ID`. Writes require an id.
         timeout: the time limit for a call, in seconds, including queueing time.
         attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds. The first
             attempt waits for at most a third of `timeout`.
@@ -95,7 +96,7 @@ class BaseClient:
         first_tls = TlsSource(ca, certificate, key)
         addresses = [nodes] if isinstance(nodes, str) else list(nodes)
         read_addresses = [read_endpoints] if isinstance(read_endpoints, str) else list(read_endpoints)
-        shared_cluster_id = ClusterId(cluster_id)  # a child process keeps the cluster that its parent has learned
+        cluster_id = configured_cluster_id(cluster_id)
 
         def new_dispatcher() -> Dispatcher:
             # gevent's patch replaces the class, and breaks older contexts. Only then must the files be read, because
@@ -103,7 +104,7 @@ class BaseClient:
             is_usable = type(first_tls.last()) is ssl.SSLContext
             tls = first_tls if is_usable else TlsSource(ca, certificate, key)
             cluster = Cluster(
-                addresses, read_addresses, tls, own_token, replica_token, shared_cluster_id, attempt_timeout, on_attempt
+                addresses, read_addresses, tls, own_token, replica_token, cluster_id, attempt_timeout, on_attempt
             )
             return Dispatcher(cluster, read, batching, batches_max, connections_max, queue_max)
 
@@ -111,6 +112,7 @@ class BaseClient:
         self._dispatchers = {_runtime(): self._new_dispatcher()}
         self._timeout = timeout
         self._read = read
+        self._may_write = cluster_id is not None
         self._ids = IdGenerator()
 
     @classmethod
@@ -140,6 +142,12 @@ class BaseClient:
     def next_id(self) -> int:
         """Returns a new account or transfer id, greater than all of this client's earlier ids. Store it before use."""
         return self._ids.next()
+
+    def _ticket(self, call: Call[Any], waiter: Any) -> Ticket:
+        """Returns the ticket of a new call. Raises if the call is a write, and the client has no cluster id."""
+        if not self._may_write and call.is_write:
+            raise missing_cluster_id()
+        return Ticket(call, self._timeout, waiter)
 
     def _dispatcher(self) -> Dispatcher:
         """Returns the dispatcher of this process, and creates it on first use.

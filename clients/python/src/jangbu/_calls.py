@@ -13,19 +13,19 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import Enum
 from itertools import islice
-from typing import Any, Callable, Generic, TypeVar, Union
+from typing import Any, Callable, Generic, TypeVar
 from urllib.parse import urlencode
 
-from ._codec import ALL, checked_flags, checked_int, checked_nanoseconds, checked_text, checked_time
+from ._codec import ALL, checked_flags, checked_int, checked_nanoseconds, checked_signed, checked_text, checked_time
 from ._errors import Error, InvalidRequest
-from ._names import checked_account_name, is_in_ledger
-from ._records import Account, BalanceAt, Created, Declaration, Events, Transfer
+from ._filters import AccountTransfersFilters, QueryFilters, checked_filters
+from ._names import checked_account, checked_account_name, checked_kind, checked_ledger, is_in_ledger
+from ._records import Account, BalanceAt, Created, Declaration, Events, Statement, Transfer
 from ._refused import Refused
 from ._schema import AT_LIMIT, Status
 
 T = TypeVar("T")
 R = TypeVar("R", Account, Transfer)
-Filter = Union[int, bool, str, datetime]
 Body = Mapping[str, Any]
 
 #: The most events of a request, and the most records of a response.
@@ -45,10 +45,6 @@ _NEVER_BATCHED = {"imported", *_CONTROLLING}
 _RESOLVING = {"post_pending_transfer", "void_pending_transfer"}
 #: A transfer with one of these flags makes its call urgent.
 _URGENT = _RESOLVING | _CONTROLLING
-#: Every list takes these filters. Queries and statements each have a few more.
-_COMMON_FILTERS = ("since", "until", "reversed", "code", "user_data_128", "user_data_64", "user_data_32")
-_QUERY_FILTERS = ("reference", "ledger", *_COMMON_FILTERS)
-_STATEMENT_FILTERS = ("side", "control", "open", "posted_only", *_COMMON_FILTERS)
 
 
 class CallClass(str, Enum):
@@ -320,10 +316,18 @@ def _is_not_admitted(results: Sequence[Created]) -> bool:
 
 
 def close_period(
-    id: int, closed_until: datetime | int, account: int, against: int, ledger: int, code: int, details: Body
+    id: int,
+    closed_until: datetime | int,
+    account: int,
+    against: int,
+    ledger: int,
+    code: int,
+    reference: str,
+    memo: str,
 ) -> Transfer:
     until = checked_nanoseconds("closed_until", closed_until)
-    return Transfer(id, account, against, None, ledger, code, flags=["closing_period"], closed_until=until, **details)
+    transfer = Transfer(id, account, against, None, ledger, code, reference=reference, memo=memo)
+    return replace(transfer, flags=["closing_period"], closed_until=until)
 
 
 def chain(transfers: Iterable[Transfer]) -> list[Transfer]:
@@ -397,23 +401,74 @@ def balance_at(id: int, at: datetime | int, read: str) -> Call[BalanceAt | None]
     return call
 
 
-def statement(id: int, limit: int | None, filters: Mapping[str, Filter], read: str) -> Call[Any] | None:
+def statement(
+    ledger: int | str,
+    account: int | str,
+    since: datetime | int | None,
+    until: datetime | int | None,
+    limit: int | None,
+    read: str,
+) -> Call[Statement]:
+    """Returns the call for one page of an account's statement."""
+    query: dict[str, Any] = {}
+    if since is not None:
+        query["since"] = checked_time("since", since)
+    if until is not None:
+        query["until"] = checked_time("until", until)
+    if limit is not None:
+        query["limit"] = checked_int("limit", limit, 32)
+    query["read"] = read
+    path = f"/v1/ledgers/{ledger}/accounts/{checked_account('account', account)}/statement"
+    return Call("GET", f"{path}?{urlencode(query)}", Statement.from_json)
+
+
+def accounts_of_kind(
+    ledger: int | str,
+    kind: str,
+    min_balance: int | None,
+    max_balance: int | None,
+    since: datetime | int | None,
+    limit: int | None,
+    read: str,
+) -> Call[Any] | None:
+    """Returns the call for the first page of a ledger's accounts of one kind."""
+
+    def belongs(account: Account) -> bool:
+        return account.kind == kind and ledger in (account.ledger, account.ledger_name)
+
+    query = {"kind": checked_kind("kind", kind)}
+    if min_balance is not None:
+        query["min_balance"] = checked_signed("min_balance", min_balance)
+    if max_balance is not None:
+        query["max_balance"] = checked_signed("max_balance", max_balance)
+    if since is not None:
+        query["since"] = checked_time("since", since)
+    return _pages(f"/v1/ledgers/{ledger}/accounts", Account, limit, query, read, belongs)
+
+
+def account_transfers(id: int, limit: int | None, filters: AccountTransfersFilters, read: str) -> Call[Any] | None:
     """Returns the call for the first page of an account's transfers."""
 
     def belongs(transfer: Transfer) -> bool:
         return id in (transfer.debit_account_id, transfer.credit_account_id)
 
     path = f"/v1/accounts/{checked_int('id', id)}/transfers"
-    return pages(path, Transfer, limit, filters, read, _STATEMENT_FILTERS, belongs)
+    query = checked_filters(filters, AccountTransfersFilters.__annotations__)
+    return _pages(path, Transfer, limit, query, read, belongs)
 
 
-def pages(
+def search(name: str, record: type[R], limit: int | None, filters: QueryFilters, read: str) -> Call[Any] | None:
+    """Returns the call for the first page of a query. `name` is `accounts` or `transfers`."""
+    query = checked_filters(filters, QueryFilters.__annotations__)
+    return _pages(f"/v1/{name}", record, limit, query, read)
+
+
+def _pages(
     path: str,
     record: type[R],
     limit: int | None,
-    filters: Mapping[str, Filter],
+    query: dict[str, Any],
     read: str,
-    known_filters: Sequence[str] = _QUERY_FILTERS,
     belongs: Callable[[R], bool] = lambda _: True,
 ) -> Call[Any] | None:
     """Returns the call for the first page of a list, or `None` if `limit` is 0.
@@ -421,7 +476,6 @@ def pages(
     The call's result is a pair: the page's records, and the call for the next page, or `None` after the last page.
     `belongs` tells whether a record can be in this list, which exposes a response to another request.
     """
-    query = _checked_filters(filters, known_filters)
     if limit is not None:
         query["limit"] = min(checked_int("limit", limit), _EVENTS_MAX)
     query["read"] = read
@@ -445,34 +499,13 @@ def pages(
     return page(f"{path}?{urlencode(query)}", limit)
 
 
-def _checked_filters(filters: Mapping[str, Filter], known: Sequence[str]) -> dict[str, Any]:
-    """Returns the filters of a list as the parameters of a URL. Raises if one is unknown or invalid."""
-    query: dict[str, Any] = {}
-    for key, value in filters.items():
-        if key == "timeout":
-            raise InvalidRequest(key, "is not a filter; use `with_timeout`")
-        if key not in known:
-            raise InvalidRequest(key, f"is not a filter of this call; valid filters are {', '.join(known)}")
-        if key in ("reference", "side"):
-            query[key] = checked_text(key, value)
-        elif key in ("reversed", "control", "open", "posted_only"):
-            if not isinstance(value, bool):
-                raise InvalidRequest(key, "must be a bool")
-            query[key] = str(value).lower()
-        elif key in ("since", "until"):
-            query[key] = checked_time(key, value)
-        else:
-            query[key] = checked_int(key, value)
-    return query
-
-
-def poll(cursor: str, after: int | datetime | None, ledger: int | None, wait: float, read: str) -> Call[Events]:
+def poll(cursor: str, after: int | datetime | None, ledger: int | str | None, wait: float, read: str) -> Call[Events]:
     """Returns the call for the change events after `cursor`. If there are none, the node waits up to `wait` seconds."""
     query: dict[str, Any] = {"cursor": checked_text("cursor", cursor)}
     if after is not None:
         query["after"] = checked_time("after", after)
     if ledger is not None:
-        query["ledger"] = checked_int("ledger", ledger, 32)
+        query["ledger"] = checked_ledger(ledger)
     if type(wait) not in (int, float) or not 0 <= wait <= 60:
         raise InvalidRequest("wait", "must be from 0 to 60 seconds")
     call = Call("GET", f"/v1/events?{urlencode(query)}&wait={milliseconds(wait)}&read={read}", Events.from_json)

@@ -6,16 +6,21 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from typing import Any, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
 from . import _calls, _steps
 from ._base import BaseClient
-from ._calls import Call, Filter
+from ._calls import Call
+from ._filters import AccountTransfersFilters, QueryFilters
 from ._ledger import Ledger
 from ._records import Account, BalanceAt, Created, Declaration, Events, StepResult, Transfer
-from ._request import Ticket
 from ._steps import Step
+from ._submit import event_pages, records
 from ._transactions import Transactions
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -57,7 +62,7 @@ class Client(BaseClient):
 
         steps: 1 to 127 steps built with `Steps`. Each step must belong to a different transaction, in any ledger.
         attempt: the `next_attempt` from a refusal, to have the refused group re-evaluated. The default is 1.
-        include_legs: whether each result includes its `legs`. By default, `legs` is empty.
+        include_legs: whether each result includes its `legs` and `balances`. By default, both are empty.
         """
         return self._call(_steps.together(steps, attempt, include_legs))
 
@@ -92,7 +97,8 @@ class Client(BaseClient):
         against: int,
         ledger: int,
         code: int,
-        **details: Any,
+        reference: str = "",
+        memo: str = "",
     ) -> Created:
         """Closes a ledger's books up to and including a past time. Subsequent steps can't have an effective time in the
         closed period.
@@ -102,7 +108,8 @@ class Client(BaseClient):
         closed_until: a `datetime` with a time zone, or nanoseconds since 1970.
         account, against: any two accounts in the ledger. The transfer appears on their statements.
         """
-        return self.create_transfer(_calls.close_period(id, closed_until, account, against, ledger, code, details))
+        transfer = _calls.close_period(id, closed_until, account, against, ledger, code, reference, memo)
+        return self.create_transfer(transfer)
 
     def get_account(self, id: int) -> Account | None:
         """Returns the account with its balances, or `None` if it doesn't exist."""
@@ -133,29 +140,36 @@ class Client(BaseClient):
         """Returns up to 8,189 transfers in the order of `ids`. Ids that aren't found are skipped."""
         return self._call(_calls.lookup("transfers", Transfer, ids, self._read))
 
-    def account_transfers(self, id: int, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
-        """Yields an account's statement: its transfers, each with `balance_after`.
+    def account_transfers(
+        self, id: int, *, limit: int | None = None, **filters: Unpack[AccountTransfersFilters]
+    ) -> Iterator[Transfer]:
+        """Yields an account's transfers, each with `balance_after`.
 
         The filters are `since` and `until` (a `datetime` with a time zone, or nanoseconds since 1970), `reversed`,
         `side` (`debit` or `credit`), `control` (only freezes, unfreezes, limit changes and period closings), `open`
         (only open holds, newest first), and `posted_only` (only transfers that changed the posted balance).
         """
-        return self._list(_calls.statement(id, limit, filters, self._read))
+        return records(self._call, _calls.account_transfers(id, limit, filters, self._read))
 
-    def query_accounts(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Account]:
+    def query_accounts(self, *, limit: int | None = None, **filters: Unpack[QueryFilters]) -> Iterator[Account]:
         """Yields the accounts that match all filters. With `reversed`, the newest account comes first.
 
         The filters are `reference` (an exact match, which is indexed), `ledger`, `code`, `user_data_128`,
         `user_data_64`, `user_data_32`, `since` and `until`.
         """
-        return self._list(_calls.pages("/v1/accounts", Account, limit, filters, self._read))
+        return records(self._call, _calls.search("accounts", Account, limit, filters, self._read))
 
-    def query_transfers(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
+    def query_transfers(self, *, limit: int | None = None, **filters: Unpack[QueryFilters]) -> Iterator[Transfer]:
         """Yields the transfers that match all filters. The filters are the same as for `query_accounts`."""
-        return self._list(_calls.pages("/v1/transfers", Transfer, limit, filters, self._read))
+        return records(self._call, _calls.search("transfers", Transfer, limit, filters, self._read))
 
     def events(
-        self, cursor: str = "0-0", *, after: int | datetime | None = None, ledger: int | None = None, wait: float = 10.0
+        self,
+        cursor: str = "0-0",
+        *,
+        after: int | datetime | None = None,
+        ledger: int | str | None = None,
+        wait: float = 10.0,
     ) -> Iterator[Events]:
         """Yields all balance changes after `cursor` (from the beginning by default), in order and without gaps,
         followed by new changes as they occur. `after` selects the events and chains that begin after a time, and
@@ -164,15 +178,8 @@ class Client(BaseClient):
         Yields a page at least every `wait` seconds, even if it is empty. After an error, call this method again with
         the last page's `cursor`, unless the error is `HistoryChanged`.
         """
-        while True:
-            page = self._call(_calls.poll(cursor, after, ledger, wait, self._read))
-            yield page
-            cursor = page.cursor
-
-    def _list(self, page: Call[Any] | None) -> Iterator[Any]:
-        while page:
-            records, page = self._call(page)
-            yield from records
+        poll = partial(_calls.poll, after=after, ledger=ledger, wait=wait, read=self._read)
+        return event_pages(self._call, cursor, poll)
 
     def _call(self, call: Call[T]) -> T:
         """Submits a call, and blocks until it ends. Returns its result, or raises its error."""
@@ -180,7 +187,7 @@ class Client(BaseClient):
         # The dispatcher releases this lock when the call ends, so acquiring it a second time waits for that.
         ended = threading.Lock()
         ended.acquire()
-        ticket = Ticket(call, self._timeout, ended)
+        ticket = self._ticket(call, ended)
         try:
             if request := dispatcher.submit(ticket):
                 dispatcher.run(request)  # in this thread, which saves a lone caller two context switches

@@ -4,7 +4,6 @@
     refused by the rules, malformed, forbidden ─► return the error
     overloaded                                 ─► the same node, after the delay that it asks for
     unavailable, no connection                 ─► the next node
-    of the client's cluster, learned just now  ─► the same node, within the same attempt
     credential refused, and its file is newer  ─► the same node, within the same attempt
     of another cluster                         ─► the next node
     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
@@ -13,7 +12,7 @@ A read first makes one short attempt at a read endpoint, if there is any. That a
 
 Invariants
 * A retry has the same ids and the same content, byte for byte, unless the dispatcher has divided the request.
-* Every request names the client's cluster, so no node carries one out before that cluster is fixed.
+* Every request names the client's cluster. A client without a cluster id sends only reads (`_base.py`).
 * Every request ends by its deadline, unless a DNS lookup hangs while no thread can be started.
 
 Not here: what doubt means for the outcome of a call (`_dispatcher.py`).
@@ -30,7 +29,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ._calls import Call, milliseconds
-from ._cluster_id import UNKNOWN, ClusterId, is_cluster_id
 from ._connection import NotSent
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable
 from ._hook import Attempt, AttemptHook, Observation
@@ -85,11 +83,6 @@ class _NoResponse(_Failed):
 class _WrongCluster(Exception):
     """A node has done nothing, because the request didn't name the node's cluster."""
 
-    def __init__(self, cluster_id: str, detail: str):
-        #: The id of the node's cluster.
-        self.cluster_id = cluster_id
-        self.detail = detail
-
 
 class Absent(InvalidRequest):
     """A node has read its state, and the record isn't there. Any other 404 may be a proxy's."""
@@ -110,7 +103,7 @@ class Cluster:
         tls: TlsSource,
         token: TokenSource,
         read_token: TokenSource,
-        cluster_id: ClusterId,
+        cluster_id: str | None,
         attempt_timeout: float,
         on_attempt: AttemptHook | None,
     ):
@@ -126,7 +119,7 @@ class Cluster:
         self._tls = tls
         self._token = token
         self._read_token = read_token
-        self._cluster_id = cluster_id
+        self._cluster_header = f"jangbu-cluster-id: {cluster_id}\r\n" if cluster_id else ""
         self.attempt_timeout = attempt_timeout
         self._on_attempt = on_attempt
 
@@ -136,7 +129,7 @@ class Cluster:
             node.close()
 
     def send(self, request: Request) -> Any:
-        """Blocks until the request has a result or an `Error`, and returns either. Sets `request.in_doubt`.
+        """Blocks until the request has a result or an `Error`, and returns either.
 
         If `request.is_paused` afterwards, the error isn't final: the request is to be sent again after the pause.
         """
@@ -145,9 +138,7 @@ class Cluster:
 
     def _try_replica(self, request: Request) -> Any:
         """Makes a read's first attempt at a read endpoint. Returns the result, `Absent` or `_ASK_VOTERS`."""
-        cluster_id = self._cluster_id.get()
-        # Only a voter may tell the client its cluster.
-        if request.is_write or request.is_long_poll or request.tries or cluster_id == UNKNOWN:
+        if request.is_write or request.is_long_poll or request.tries:
             return _ASK_VOTERS
         node = self._read_endpoints.next_node()
         sent_at = time.monotonic()
@@ -157,7 +148,7 @@ class Cluster:
 
         self._tls.current()  # reloads the files if that is due
         try:
-            outcome = self._exchange(node, request, cluster_id, self._read_token.current(), sent_at + wait)
+            outcome = self._exchange(node, request, self._read_token.current(), sent_at + wait)
         except (_Failed, _WrongCluster):
             self._read_endpoints.note_failure(node, time.monotonic() - sent_at)
             return _ASK_VOTERS
@@ -184,7 +175,9 @@ class Cluster:
             except _Failed as failed:
                 if failed.reached:
                     request.attempts += 1
-                request.in_doubt |= failed.in_doubt
+                failed.error.__cause__ = failed.__cause__
+                if failed.in_doubt:
+                    request.note_doubt(failed.error)
 
                 if isinstance(failed.error, Overloaded):
                     # One call with a repeated id can exceed this limit for its whole batch. With a final status, the
@@ -202,7 +195,6 @@ class Cluster:
                         # A pause returns the request to the dispatcher, which divides it.
                         pause = max(pause, _RETRY_AFTER_MIN)
 
-                failed.error.__cause__ = failed.__cause__
                 if request.attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= request.retries_end_at():
                     return failed.error
                 request.node = node
@@ -236,16 +228,15 @@ class Cluster:
         return min(time.monotonic() + time_limit, request.ends_at())
 
     def _attempt(self, node: Node, request: Request) -> Any:
-        """Sends the request to one node: again with a newly learned cluster id or credential. Raises `_Failed`."""
+        """Sends the request to one node: again with a reloaded credential. Raises `_Failed`."""
         if node.avoided_until:
             # One request tests the node; the others stay away until it has answered.
             node.avoided_until = max(node.avoided_until, time.monotonic() + _AVOIDED_FOR)
         while True:
-            sent_cluster_id = self._cluster_id.get()
             sent_token = self._token.current()
             sent_tls = self._tls.current()
             try:
-                outcome = self._exchange(node, request, sent_cluster_id, sent_token)
+                outcome = self._exchange(node, request, sent_token)
                 if request.status != 401:
                     return outcome
                 if self._token.reload() == sent_token and self._tls.reload() is sent_tls:
@@ -253,14 +244,11 @@ class Cluster:
                 request.status = None  # the refusal of an old credential isn't final
             except _WrongCluster as refused:
                 request.unseal()
-                self._cluster_id.learn(refused.cluster_id)
-                if sent_cluster_id == UNKNOWN and refused.cluster_id == self._cluster_id.get():
-                    continue  # only once, because the id is known from now on
-                message = f"{node.address}: {refused.detail}"
+                message = f"{node.address}: {refused}"
                 request.note_wrong_cluster(message)
                 raise _Failed(Unavailable(message)) from None
 
-    def _exchange(self, node: Node, request: Request, cluster_id: str, token: str, ends_by: float = math.inf) -> Any:
+    def _exchange(self, node: Node, request: Request, token: str, ends_by: float = math.inf) -> Any:
         """Sends the request once, and returns its result or its final error. Raises `_Failed` or `_WrongCluster`."""
         observed = self._observe(node, request)
         connect_ends_at = min(self._wait_ends_at(request), ends_by)
@@ -271,7 +259,7 @@ class Cluster:
                 call = request.seal()
                 if not call:
                     return Unavailable("timed out")
-                head = self._head(node, call, cluster_id, token, ends_at) + observed.header_lines
+                head = self._head(node, call, token, ends_at) + observed.header_lines
                 data = b"" if call.body is None else _encode(call.body).encode()
                 status, content_type, content = connection.exchange(head, data, ends_at)
                 observed.status = status
@@ -305,7 +293,7 @@ class Cluster:
             observed.begin(self._on_attempt, Attempt(node.url, call.method, path, request.observed_count))
         return observed
 
-    def _head(self, node: Node, call: Call[Any], cluster_id: str, token: str, ends_at: float) -> str:
+    def _head(self, node: Node, call: Call[Any], token: str, ends_at: float) -> str:
         """Returns the request line and the headers, except those that the connection adds."""
         path = call.path
         if not call.is_long_poll:
@@ -314,7 +302,7 @@ class Cluster:
             separator = "&" if "?" in path else "?"
             path += f"{separator}timeout={milliseconds(node_timeout)}"
         request_line = f"{call.method} {path} HTTP/1.1\r\n"
-        return f"{request_line}Host: {node.address}\r\n{_headers(token)}jangbu-cluster-id: {cluster_id}\r\n"
+        return f"{request_line}Host: {node.address}\r\n{_headers(token)}{self._cluster_header}"
 
 
 def _check_encrypted(token: TokenSource, receivers: Sequence[Node]) -> None:
@@ -385,9 +373,7 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
         failed.limit = problem.get("limit")
         return failed
     if reason == Reason.WRONG_CLUSTER:
-        if not is_cluster_id(problem["cluster_id"]):
-            raise ValueError("invalid cluster id")
-        return _WrongCluster(problem["cluster_id"], message)
+        return _WrongCluster(message)
     if reason == Reason.HISTORY_CHANGED:
         return HistoryChanged(problem["last_common"], message)
     if status >= 500 or status in (408, 429):

@@ -2,33 +2,28 @@
 
 from __future__ import annotations
 
+import os
 import re
 
 from ._errors import InvalidRequest
 
-#: What a request names until the client knows its cluster. Every node refuses it, and reports its own cluster's id.
-UNKNOWN = "unknown"
+
+def configured_cluster_id(setting: str | None) -> str | None:
+    """Returns the setting, or else `JANGBU_CLUSTER_ID`, or `None` if neither is set. Raises if the id is malformed."""
+    cluster_id = setting
+    if cluster_id is None:
+        cluster_id = os.getenv("JANGBU_CLUSTER_ID") or None
+    if cluster_id is None:
+        return None
+    if not isinstance(cluster_id, str) or not re.fullmatch("[0-9a-f]{32}", cluster_id):
+        raise InvalidRequest("cluster_id", "must be 32 lowercase hexadecimal digits")
+    return cluster_id
 
 
-def is_cluster_id(value: object) -> bool:
-    return isinstance(value, str) and re.fullmatch("[0-9a-f]{32}", value) is not None
-
-
-class ClusterId:
-    """A cluster's id that is set once: by the application, or else by the first node that reports one. Thread-safe."""
-
-    def __init__(self, setting: str | None):
-        #: The id is kept in a dict, whose `setdefault` is atomic. A lock might be held when the process forks.
-        self._cell: dict[str, str] = {}
-        if setting is not None:
-            if not is_cluster_id(setting):
-                raise InvalidRequest("cluster_id", "must be 32 lowercase hexadecimal digits")
-            self.learn(setting)
-
-    def get(self) -> str:
-        """Returns the id, or `UNKNOWN`."""
-        return self._cell.get("id", UNKNOWN)
-
-    def learn(self, reported: str) -> None:
-        """Sets the id, unless it is set."""
-        self._cell.setdefault("id", reported)
+def missing_cluster_id() -> InvalidRequest:
+    """Returns the error of a write by a client that has no cluster id."""
+    return InvalidRequest(
+        "cluster_id",
+        "is required for writes: set JANGBU_CLUSTER_ID, or pass the id in the client's settings. "
+        "`jangbu cluster status` prints the id, and `jangbu dev env` sets it for a development cluster",
+    )

@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any, Callable, ClassVar, TypeVar
 
 from ._errors import InvalidRequest
+from ._literals import CreateStatus
 from ._schema import BITS, DECIMAL_FIELDS, TEXT_BYTES_MAX, Status
 
 R = TypeVar("R", bound="Record")
@@ -128,7 +129,7 @@ class TransferBase(Record):
 class CreatedBase(Record):
     """The hand-written methods of `Created`."""
 
-    status: str
+    status: CreateStatus
 
     @property
     def succeeded(self) -> bool:
@@ -181,6 +182,15 @@ def checked_int(name: str, value: object, bits: int = 128) -> int:
     if value < 0 or value.bit_length() > bits:
         raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
     return int(value)  # `str` of an enum may be its name
+
+
+def checked_signed(name: str, value: object) -> str:
+    """Returns a balance, which may be negative, as a decimal string."""
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise InvalidRequest(name, f"must be an int, got {value!r}")
+    if value.bit_length() > 128:
+        raise InvalidRequest(name, "must be from -(2**128 - 1) to 2**128 - 1")
+    return str(int(value))  # `str` of an enum may be its name
 
 
 def checked_flags(value: Any, known: Sequence[str]) -> list[str]:

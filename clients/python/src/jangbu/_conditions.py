@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from ._codec import checked_int
+from ._codec import checked_int, checked_signed
 from ._errors import InvalidRequest
 from ._names import checked_account
 from ._records import Account
@@ -67,9 +67,9 @@ class Condition:
     def _to_json(self, path: str) -> dict[str, Any]:
         body: dict[str, Any] = {"account_id": checked_account(f"{path}.account_id", self.account_id)}
         if self.min_balance is not None:
-            body["min_balance"] = _signed_decimal(f"{path}.min_balance", self.min_balance)
+            body["min_balance"] = checked_signed(f"{path}.min_balance", self.min_balance)
         if self.max_balance is not None:
-            body["max_balance"] = _signed_decimal(f"{path}.max_balance", self.max_balance)
+            body["max_balance"] = checked_signed(f"{path}.max_balance", self.max_balance)
         if self.max_debits is not None:
             body["max_debits"] = str(checked_int(f"{path}.max_debits", self.max_debits))
         if self.max_credits is not None:
@@ -79,11 +79,3 @@ class Condition:
                 name: str(checked_int(f"{path}.unchanged.{name}", getattr(self._expected, name))) for name in _BALANCES
             }
         return body
-
-
-def _signed_decimal(field: str, value: object) -> str:
-    if not isinstance(value, int) or isinstance(value, bool):
-        raise InvalidRequest(field, f"must be an int, got {value!r}")
-    if value.bit_length() > 128:
-        raise InvalidRequest(field, "must be from -(2**128 - 1) to 2**128 - 1")
-    return str(int(value))  # `str` of an enum may be its name

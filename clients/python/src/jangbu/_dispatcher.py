@@ -210,7 +210,8 @@ class Dispatcher:
         if ticket.lane and ticket in ticket.lane.waiting:
             del ticket.lane.waiting[ticket]
             return _queue_overloaded(f"{why} in the client's queue")
-        ticket.in_doubt |= ticket.is_sent
+        if ticket.is_sent:
+            ticket.doubt = Unavailable(why)
         if ticket.error and not self.is_closed:
             return ticket.error
         return Unavailable(why)
@@ -392,14 +393,15 @@ class Dispatcher:
         try:
             outcome = request.context().run(self._cluster.send, request)
         except BaseException as error:  # noqa: BLE001 (a lone caller must get even a KeyboardInterrupt as it is)
-            request.in_doubt = True
+            failure = Unavailable(f"the client failed: {error!r}")
+            request.note_doubt(failure)
             request.is_paused = False
             if len(request.tickets) == 1:
                 outcome = error
                 # The caller gets the exception even if the signal handler that raised it has closed the client.
                 request.tickets[0].outcome = error
             else:
-                outcome = Unavailable(f"the client failed: {error!r}")
+                outcome = failure
 
         with self.lock:
             is_late = request.is_late(self._cluster.attempt_timeout)
@@ -431,7 +433,6 @@ class Dispatcher:
         """
         if len(request.tickets) == 1:
             ticket = request.tickets[0]
-            ticket.in_doubt |= request.in_doubt
             ticket.is_sent = False
             ticket.error = request.error
             if request.lane is not self._resent:
@@ -467,8 +468,6 @@ class Dispatcher:
         The `outcome` of a batch is one error for the whole request, or a list with each call's outcome.
         """
         tickets = request.tickets
-        for ticket in tickets:
-            ticket.in_doubt |= request.in_doubt
         if len(tickets) == 1:
             return _end([(tickets[0], outcome)])
         if isinstance(outcome, Error):
@@ -514,8 +513,7 @@ def _final_outcome(ticket: Ticket, outcome: Any) -> Any:
     if not isinstance(outcome, Error) or isinstance(outcome, AlreadyBooked):
         return outcome
 
-    is_write_in_doubt = ticket.in_doubt and ticket.call.is_write
-    if not is_write_in_doubt:
+    if ticket.doubt is None or not ticket.call.is_write:
         if ticket.wrong_cluster and isinstance(outcome, (Unavailable, Overloaded)):
             return NotAllowed(Reason.WRONG_CLUSTER, ticket.wrong_cluster)
         return outcome
@@ -524,12 +522,9 @@ def _final_outcome(ticket: Ticket, outcome: Any) -> Any:
         is_at_limit = any(result.status in AT_LIMIT for result in outcome.results)
         return OutcomeUnknown(ticket.call.ids, "the cluster has reached a limit") if is_at_limit else outcome
 
-    # `detail` is the error's message without the claim that nothing was done.
-    message = getattr(outcome, "detail", str(outcome))
-    if ticket.wrong_cluster and ticket.wrong_cluster not in message:
-        message += f"; {ticket.wrong_cluster}"
-    unknown = OutcomeUnknown(ticket.call.ids, message, ticket.call.transaction_id)
-    unknown.__cause__ = outcome.__cause__
+    # A later attempt's error may say that nothing was done, which is true only of that attempt.
+    unknown = OutcomeUnknown(ticket.call.ids, ticket.doubt.detail, ticket.call.transaction_id)
+    unknown.__cause__ = ticket.doubt.__cause__
     return unknown
 
 

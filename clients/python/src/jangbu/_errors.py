@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ._literals import ErrorReason
+
 
 class Error(Exception):
     """The base class for all errors that a call can raise."""
@@ -27,7 +29,7 @@ class NotAllowed(Error):
     the reasons in docs/security.md, or `WRONG_CLUSTER` if a node belongs to a different cluster.
     """
 
-    def __init__(self, reason: str, message: str):
+    def __init__(self, reason: ErrorReason, message: str):
         super().__init__(f"not allowed ({reason}): {message}")
         self.reason = reason
 

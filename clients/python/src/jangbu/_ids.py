@@ -4,10 +4,13 @@ A time-ordered id has 48 bits of milliseconds and 80 random bits. Within a gener
 if the clock jumps back.
 """
 
+from __future__ import annotations
+
 import hmac
 import os
 import threading
 import time
+import unicodedata
 from typing import Callable
 
 from ._codec import checked_int, checked_text
@@ -50,16 +53,31 @@ class IdGenerator:
             return self._last
 
 
-def account_id(secret: bytes, ledger: int, key: str) -> int:
+def account_id(secret: bytes, ledger: int, key: str | bytes) -> int:
     """Derives an account id from an application key, such as `rider:1`. All client libraries derive the same id.
 
     The secret prevents other clients from predicting an id and claiming it first. It must contain at least 16 random
     bytes and must never change.
+
+    A `str` key must be in Unicode form NFC, because another form of the same text would derive another id. A `bytes`
+    key is used as it is.
     """
     if not isinstance(secret, bytes) or len(secret) < _SECRET_BYTES_MIN:
         raise InvalidRequest("secret", f"must be a bytes object of at least {_SECRET_BYTES_MIN} bytes")
     ledger_bytes = checked_int("ledger", ledger, 32).to_bytes(4, "big")
-    message = b"jangbu account id v1\0" + ledger_bytes + checked_text("key", key).encode()
+    message = b"jangbu account id v1\0" + ledger_bytes + _key_bytes(key)
     hashed = int.from_bytes(hmac.digest(secret, message, "sha256")[:16], "big")
     # With bit 127 set and bit 126 cleared, the id is neither 0, nor the maximum, nor reserved.
     return (hashed | (1 << 127)) & ~(1 << 126)
+
+
+def _key_bytes(key: str | bytes) -> bytes:
+    if isinstance(key, bytes):
+        return key
+    if not unicodedata.is_normalized("NFC", checked_text("key", key)):
+        raise InvalidRequest(
+            "key",
+            'must be in Unicode form NFC: normalize a new key with unicodedata.normalize("NFC", key). '
+            "To reach an account that was created with this key as it is, pass key.encode()",
+        )
+    return key.encode()

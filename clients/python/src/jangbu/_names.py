@@ -29,8 +29,8 @@ def checked_ledger(value: object) -> int | str:
 
 
 def checked_kind(field: str, value: object) -> str:
-    """Returns the name of a kind of transfer."""
-    return _matching(field, value, _WORD, "must be the name of a kind, such as top_up")
+    """Returns the name of a kind of transfer or of account."""
+    return _matching(field, value, _WORD, "must be the name of a kind, such as top_up or wallet")
 
 
 def checked_account(field: str, value: object) -> str:

@@ -8,6 +8,18 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from . import _codec
+from ._literals import (
+    AccountFlag,
+    AccountType,
+    ChangeType,
+    CreateStatus,
+    HoldState,
+    LegRole,
+    StepKind,
+    StepStatus,
+    TransactionState,
+    TransferFlag,
+)
 
 
 @dataclass(frozen=True)
@@ -22,7 +34,7 @@ class Account(_codec.Record):
     code: int
     #: The account's flags, such as `debits_must_not_exceed_credits`. Without flags, the balance has no limit. Only the
     #: ledger can set `frozen`.
-    flags: Sequence[str] = ()
+    flags: Sequence[AccountFlag] = ()
     #: 128 bits of application-defined data. 0 means unset.
     user_data_128: int = 0
     #: 64 bits of application-defined data. 0 means unset.
@@ -131,7 +143,7 @@ class Hold(_codec.Record):
     """The outcome of a pending transfer."""
 
     #: The state: `open`, `posted`, `voided` or `expired`.
-    state: str
+    state: HoldState
     #: The id of the post or void. It may be absent if the debit account has more than 4,096 debits between the pending
     #: transfer and its post or void.
     by: int | None = None
@@ -155,11 +167,11 @@ class Leg(_codec.Record):
     #: The application's id for the transaction, which is unique within the ledger.
     transaction_id: str
     #: The kind of step: `pay`, `hold`, `capture`, `void` or `refund`.
-    step: str
+    step: StepKind
     #: The name of the item that the leg belongs to.
     item: str
     #: The role: `source` or `split`. A leg that posts, voids or refunds another leg has the same role as that leg.
-    role: str
+    role: LegRole
     #: The zero-based position of the leg within its step.
     index: int
     #: The number of legs in the step.
@@ -204,7 +216,7 @@ class Transfer(_codec.TransferBase):
     #: The flags that determine what the transfer does, such as `pending`, `post_pending_transfer`,
     #: `void_pending_transfer` or `refund`. A control transfer has `freezing`, `unfreezing`, `setting_limit` or
     #: `closing_period`.
-    flags: Sequence[str] = ()
+    flags: Sequence[TransferFlag] = ()
     #: The pending transfer that a post or a void resolves. It must be 0 in all other transfers.
     pending_id: int = 0
     #: The number of seconds until a pending transfer expires. 0 means no expiry.
@@ -321,7 +333,7 @@ class Created(_codec.CreatedBase):
     #: The id specified in the request.
     id: int
     #: `created` and `exists` mean that the record is in the ledger. Any other status is the reason why it was refused.
-    status: str
+    status: CreateStatus
     #: When the record was created or refused, in nanoseconds since 1970.
     timestamp: int = 0
     #: The amount that was moved, reserved, released or refunded. It is present only when a single transfer is created.
@@ -355,7 +367,7 @@ class StepRefusal(_codec.Record):
     """The stored refusal of an attempt. Neither this attempt nor any lower one will ever be booked."""
 
     #: The status with which the attempt was refused.
-    cause: str
+    cause: StepStatus
     #: The refusal in one English sentence, for logs and support staff. Its wording may change, so don't parse it.
     message: str
     #: The time of the refusal.
@@ -430,9 +442,9 @@ class StepResult(_codec.StepResultBase):
     #: The application's id for the transaction, which is unique within the ledger.
     transaction_id: str
     #: The kind of step: `pay`, `hold`, `capture`, `void` or `refund`.
-    step: str
+    step: StepKind
     #: `created` and `exists` mean that the step took effect as requested. See `StepStatus` for the other statuses.
-    status: str
+    status: StepStatus
     #: Whether any legs are booked under the step's key. They may belong to a hold: money has moved only if `state` is
     #: posted.
     booked: bool
@@ -441,7 +453,7 @@ class StepResult(_codec.StepResultBase):
     #: The application's id for the refund, which is unique within the transaction. It is used only in a refund.
     refund_id: str | None = None
     #: The transaction's current state. It is absent if the transaction hasn't been paid, held or voided.
-    state: str | None = None
+    state: TransactionState | None = None
     #: The transfers booked under the step's key, by this request or an earlier one. They are present only if
     #: `include_legs` was set.
     legs: Sequence[Transfer] = ()
@@ -489,7 +501,7 @@ class BookedStep(_codec.Record):
     """A step that was booked."""
 
     #: The kind of step: `pay`, `hold`, `capture`, `void` or `refund`.
-    step: str
+    step: StepKind
     #: The transfers that the step booked, in order.
     legs: Sequence[Transfer]
     #: The application's id for the refund, which is unique within the transaction. It is used only in a refund.
@@ -511,7 +523,7 @@ class Transaction(_codec.Record):
     #: The application's id for the transaction, which is unique within the ledger.
     transaction_id: str
     #: The state: `held`, `posted`, `voided` or `expired`.
-    state: str
+    state: TransactionState
     #: The items of the payment or capture. If there is neither, the items of the hold.
     items: Sequence[ItemTotal]
     #: The steps, in booking order.
@@ -570,7 +582,7 @@ class Line(_codec.Record):
     #: The id of the step's transaction. It is absent for a single transfer.
     transaction_id: str | None = None
     #: The kind of step: `pay`, `capture` or `refund`. It is absent for a single transfer.
-    step: str | None = None
+    step: StepKind | None = None
     #: The id of the refund, if the step is a refund.
     refund_id: str | None = None
     #: The id of a single transfer. It is absent for a step.
@@ -621,7 +633,7 @@ class ChangeEvent(_codec.Record):
     timestamp: int
     #: The event type: `single_phase`, `two_phase_pending`, `two_phase_posted`, `two_phase_voided` or
     #: `two_phase_expired`.
-    type: str
+    type: ChangeType
     #: The transfer that was created, or that expired.
     transfer: Transfer
     #: The debit account after the change.
@@ -673,7 +685,7 @@ class AccountKind(_codec.Record):
     #: The code of the kind's accounts.
     code: int
     #: The accounting type: `asset`, `liability`, `equity`, `revenue` or `expense`.
-    type: str
+    type: AccountType
     #: The parts of a name's key, separated by colons. Each is `text` or `uuid`. It is empty if the kind has a single
     #: account.
     key: str

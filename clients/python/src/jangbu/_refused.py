@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ._errors import Error
+from ._literals import CreateStatus, StepStatus
 from ._records import Created, StepResult
 from ._schema import AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status
 
@@ -23,19 +24,20 @@ class Refused(Error):
     `exists` are in the ledger.
     """
 
-    def __init__(self, status: str, message: str, results: Sequence[Created] = ()):
+    def __init__(self, status: CreateStatus, message: str, results: Sequence[Created] = ()):
         super().__init__(f"refused ({status}): {message}; {_advice(status)}")
-        self.status = status
+        self.status: CreateStatus | StepStatus = status
         self.results = results
 
 
 class StepRefused(Refused):
     """The ledger refused a step or a group of linked steps, and will refuse every retry of this attempt."""
 
+    status: StepStatus
     #: The result of each step of the call. If a result is `booked`, an earlier call has booked that step.
     results: Sequence[StepResult]  # type: ignore[assignment]
 
-    def __init__(self, results: Sequence[StepResult], index: int | None, cause: str):
+    def __init__(self, results: Sequence[StepResult], index: int | None, cause: StepStatus):
         result = results[index or 0]
         is_group = len(results) > 1
         stored = result.refusal
@@ -93,18 +95,33 @@ class HoldEnded(StepRefused):
 
 
 class AlreadyBooked(Error):
-    """An earlier call already booked this step with different arguments. `result` contains what that call booked.
+    """An earlier call already booked this step with different arguments, or this hold has already been captured.
+    `result` contains what was booked.
 
     This is not a subclass of `Refused`, because reporting it as a failure could cause the customer to pay twice. Use
     `get` to find out what was paid: the result may belong to a hold that was captured for a smaller amount.
     """
 
     def __init__(self, results: Sequence[StepResult]):
-        subject = _described(results, None)
-        super().__init__(f"already booked with a different body: {subject}; don't book it again under a new id")
+        super().__init__(_already_booked_message(results))
         #: What is booked for each step of the call. `result` is the first of these results.
         self.results = results
         self.result = results[0]
+
+
+def _already_booked_message(results: Sequence[StepResult]) -> str:
+    subject = _described(results, None)
+    first = results[0]
+    is_lone = len(results) == 1
+    if first.status != Status.EXISTS_WITH_DIFFERENT_BODY:
+        return f"already captured: {subject}; the transaction has been paid, and this hold reserves nothing"
+    if is_lone and first.step == "capture":
+        advice = "a tip or an extra charge needs its own transaction"
+    elif is_lone and first.step == "hold" and first.state == "posted":
+        advice = "the transaction was already captured or paid, and this hold reserves nothing"
+    else:
+        advice = "don't book it again under a new id"
+    return f"already booked with a different body: {subject}; {advice}"
 
 
 def _described(results: Sequence[StepResult], index: int | None) -> str:
@@ -116,7 +133,7 @@ def _described(results: Sequence[StepResult], index: int | None) -> str:
     return f"the group that begins with {step}" if index is None else f"steps[{index}], {step}"
 
 
-def refusal(status: str, detail: str) -> Refused:
+def refusal(status: CreateStatus, detail: str) -> Refused:
     """Returns the refusal that a node reports, without the parts of `detail` that `Refused` says itself."""
     if status in CONFLICTING:
         detail = detail.partition(":")[0]

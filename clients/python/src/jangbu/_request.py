@@ -17,7 +17,7 @@ from contextvars import Context, copy_context
 from typing import Any, Protocol
 
 from ._calls import BatchKind, Call, CallClass
-from ._errors import Error
+from ._errors import Error, Overloaded, Unavailable
 from ._node import Node
 
 #: A request is never late before this many seconds, which is longer than a write takes across a continent.
@@ -49,8 +49,8 @@ class Ticket:
     is_sent = False
     #: The error of the call's last attempt, from a pause until the next attempt.
     error: Error | None = None
-    #: Whether an attempt may have been carried out, also of a batch that was then refused as a whole.
-    in_doubt = False
+    #: The error of the latest attempt that may have been carried out, also of a batch that was then refused as a whole.
+    doubt: Overloaded | Unavailable | None = None
     #: The last request in which the call has paused.
     paused_in: Request | None = None
     #: The address and the response of a node of another cluster, if an attempt has met one.
@@ -160,8 +160,6 @@ class Request:
         self.timeout = max(ticket.timeout for ticket in tickets)
         #: When the request loses its slot, even if no thread has run it.
         self.expires_at = max(ticket.ends_at for ticket in tickets)
-        #: Whether an attempt may have been carried out.
-        self.in_doubt = False
         #: The HTTP status of the final response, if there was one.
         self.status: int | None = None
         #: The number of attempts that reached a node.
@@ -204,7 +202,6 @@ class Request:
             return
         own_tickets = self.own_tickets()
         for ticket in reversed(self.tickets):
-            ticket.in_doubt |= self.in_doubt
             ticket.is_sent = False
             ticket.error = error
             if ticket.lane and ticket.lane is not self.lane and not ticket.has_ended:
@@ -279,6 +276,11 @@ class Request:
                 self._sealed = None
                 for ticket in self.tickets:
                     ticket.is_sent = False
+
+    def note_doubt(self, error: Overloaded | Unavailable) -> None:
+        """Records an attempt that may have been carried out, for the error of each write that ends without a result."""
+        for ticket in self.tickets:
+            ticket.doubt = error
 
     def note_wrong_cluster(self, message: str) -> None:
         """Records that a node belongs to another cluster, for the error of each call that ends without a result."""

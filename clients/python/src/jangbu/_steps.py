@@ -5,22 +5,22 @@ Invariants
 * A step has only the `attempt` that the caller has given.
 * A group of linked steps is never split between requests.
 
-Not here: the documentation of the calls (`_transactions.py`).
+Not here: the arguments of a step (`_step_builder.py`), and the documentation of the calls (`_transactions.py`).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import Any
+from typing import Any, cast
 
 from ._calls import BATCHED_MAX, SEND_ALONE, BatchKind, Body, Call
-from ._codec import ALL, checked_int, checked_text, checked_time
-from ._conditions import Condition
+from ._codec import checked_int
 from ._errors import Error, InvalidRequest, NotAllowed
-from ._items import Item, checked_bool, checked_name, list_to_json
+from ._items import checked_bool, checked_name
+from ._literals import ErrorReason, StepStatus, TransactionState
 from ._names import is_in_ledger
 from ._records import BookedStep, StepRefusal, StepResult, Transaction
 from ._refused import AlreadyBooked, HoldEnded, StepRefused
@@ -31,7 +31,7 @@ _STEPS_MAX = 127
 #: These fields identify a step within its ledger, in a batch and in a result.
 _KEY_FIELDS = ("transaction_id", "step", "refund_id")
 #: In these states, a hold reserves nothing any more. Each has the status that a capture would get.
-_ENDED = {"voided": Status.TRANSACTION_VOIDED, "expired": Status.TRANSACTION_EXPIRED}
+_ENDED: dict[TransactionState, StepStatus] = {"voided": "transaction_voided", "expired": "transaction_expired"}
 #: The state in which each kind of step leaves its transaction.
 _STATE_AFTER = {"pay": "posted", "hold": "held", "capture": "posted", "void": "voided", "refund": "posted"}
 #: With these statuses, all steps of a group have legs.
@@ -47,62 +47,18 @@ class Step:
     _route: str
     _body: Body
 
-    def __post_init__(self) -> None:
-        kind = self._key["step"]
-        if "effective_at" in self._body and kind in ("hold", "void"):
-            raise InvalidRequest("effective_at", f"is not an option of a {kind}")
-        if "conditions" in self._body and kind == "void":
-            raise InvalidRequest("conditions", "is not an option of a void")
 
-
-def pay(ledger: int | str, transaction_id: str, items: Sequence[Item], details: Body) -> Step:
-    key = _key(ledger, transaction_id, "pay")
-    body = {"items": list_to_json("items", items, Item), **_checked_details(details)}
-    return Step(key, "", body)
-
-
-def hold(ledger: int | str, transaction_id: str, items: Sequence[Item], timeout: int, details: Body) -> Step:
-    seconds = checked_int("timeout", timeout, 32)
-    expiry = {"timeout": seconds} if seconds else {}
-    body = {"hold": expiry, "items": list_to_json("items", items, Item), **_checked_details(details)}
-    return Step(_key(ledger, transaction_id, "hold"), "", body)
-
-
-def capture(ledger: int | str, transaction_id: str, items: Sequence[Item] | int, details: Body) -> Step:
-    body = {**_selection(items), **_checked_details(details)}
-    return Step(_key(ledger, transaction_id, "capture"), "/capture", body)
-
-
-def void(ledger: int | str, transaction_id: str, details: Body) -> Step:
-    return Step(_key(ledger, transaction_id, "void"), "/void", _checked_details(details))
-
-
-def refund(
-    ledger: int | str, transaction_id: str, refund_id: str, items: Mapping[str, int] | int, details: Body
-) -> Step:
-    refund_id = checked_name("refund_id", refund_id)
-    key = {**_key(ledger, transaction_id, "refund"), "refund_id": refund_id}
-    if isinstance(items, Mapping):
-        selection = _selection([Item(name, amount) for name, amount in items.items()])
-        # The items' order is a part of the body, and a retry may have built its mapping in another order.
-        selection["items"].sort(key=lambda item: item.get("name", ""))
-    elif items == ALL:
-        selection = _selection(ALL)
-    else:
-        raise InvalidRequest("items", 'must be jangbu.ALL, or an amount for each name, such as {"fare": 700}')
-    return Step(key, f"/refunds/{refund_id}", {**selection, **_checked_details(details)})
-
-
-def alone(step: Step) -> Call[StepResult]:
+def alone(step: Step, attempt: int | None, include_legs: bool) -> Call[StepResult]:
     """Returns the call that sends one step, and a small step perhaps in a batch."""
     key = step._key
-    events = [{**key, **step._body}]
+    fields = {**step._body, **_call_options(attempt, include_legs)}
+    events = [{**key, **fields}]
 
     def parse(body: Body) -> StepResult | Error:
         return _step_outcome(_results([body], events))
 
     path = _path(_ledger_of(key), key["transaction_id"]) + step._route
-    call: Call[StepResult] = Call("PUT", path, parse, step._body)
+    call: Call[StepResult] = Call("PUT", path, parse, fields)
     call.transaction_id = key["transaction_id"]
     call.is_urgent = _is_urgent(step)
     call.events = events
@@ -115,7 +71,7 @@ def together(steps: Sequence[Step], attempt: int | None, include_legs: bool) -> 
     """Returns the call that sends the steps as one group, and a small group perhaps in a batch."""
     if not 1 <= len(steps) <= _STEPS_MAX:
         raise InvalidRequest("steps", f"has {len(steps)} elements, but must have 1 to {_STEPS_MAX}")
-    shared_fields = _checked_details({"attempt": attempt, "include_legs": include_legs})
+    shared_fields = _call_options(attempt, include_legs)
     members: list[dict[str, Any]] = []
     for index, step in enumerate(steps):
         if not isinstance(step, Step):
@@ -245,7 +201,13 @@ def _results(results: Sequence[Body], steps: Sequence[Body]) -> list[StepResult]
 
 
 def _step_outcome(results: list[StepResult]) -> StepResult | Error:
-    return _error(results) or results[0]
+    """Returns a lone step's result or its error. Unlike a group, a lone hold succeeds only if it is still held."""
+    result = results[0]
+    if error := _error(results):
+        return error
+    if result.step == "hold" and result.state != "held":
+        return AlreadyBooked(results)
+    return result
 
 
 def _group_outcome(results: list[StepResult]) -> list[StepResult] | Error:
@@ -274,7 +236,7 @@ def _error(results: Sequence[StepResult]) -> Error | None:
     if len(results) == 1 and first.status == Status.CREATED and first.state == _STATE_AFTER[first.step]:
         return None  # the common case
     if first.status in AT_LIMIT:
-        return NotAllowed(first.status.upper(), "the cluster has reached a limit")
+        return NotAllowed(cast(ErrorReason, first.status.upper()), "the cluster has reached a limit")
     if first.status == Status.STEP_ALREADY_BOOKED:
         booked_index = [result.booked for result in results].index(True)
         return StepRefused(results, booked_index, first.status)
@@ -306,11 +268,6 @@ def _index_at_fault(results: Sequence[StepResult]) -> int | None:
     return refusal.step_index if refusal else None
 
 
-def _key(ledger: int | str, transaction_id: str, step: str) -> Body:
-    ledger_field = "ledger_name" if isinstance(ledger, str) else "ledger"
-    return {ledger_field: ledger, "transaction_id": checked_name("transaction_id", transaction_id), "step": step}
-
-
 def _ledger_of(step: Body) -> int | str:
     """Returns the name or the number by which a step, or its key, refers to its ledger."""
     ledger: int | str = step.get("ledger_name") or step["ledger"]
@@ -321,29 +278,11 @@ def _path(ledger: int | str, transaction_id: str) -> str:
     return f"/v1/ledgers/{ledger}/transactions/{transaction_id}"
 
 
-def _selection(items: Sequence[Item] | int) -> Body:
-    """Returns the field that says what a capture or a refund applies to."""
-    return {"all": True} if items == ALL else {"items": list_to_json("items", items, Item)}
-
-
-def _checked_details(details: Body) -> Body:
-    """Returns a step's keywords as JSON, without those that are `None`. Raises if one is unknown or invalid."""
+def _call_options(attempt: int | None, include_legs: bool) -> Body:
+    """Returns the options that apply to all steps of a call as JSON, without those that aren't set."""
     body: dict[str, Any] = {}
-    for name, value in details.items():
-        if name not in ("attempt", "include_legs", "conditions", "effective_at", "reference", "memo"):
-            raise InvalidRequest(name, "is not a field of this step")
-        if value is None:
-            continue
-        if name == "attempt":
-            body[name] = checked_int(name, value, 16)
-        elif name == "include_legs":
-            if checked_bool(name, value):
-                body[name] = True
-        elif name == "conditions":
-            if conditions := list_to_json(name, value, Condition):
-                body[name] = conditions
-        elif name == "effective_at":
-            body[name] = checked_time(name, value)
-        else:
-            body[name] = checked_text(name, value)
+    if attempt is not None:
+        body["attempt"] = checked_int("attempt", attempt, 16)
+    if checked_bool("include_legs", include_legs):
+        body["include_legs"] = True
     return body

@@ -7,6 +7,9 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from ._errors import InvalidRequest
+from ._files import read_regular_file
+
 #: How long a context is used before its files are read again, in seconds.
 _RELOAD_INTERVAL = 1.0
 
@@ -36,24 +39,29 @@ class TlsSource:
         """Reads the files immediately, and returns the context. Unusable files keep the last context."""
         self._read_at = time.monotonic()
         old_contents, _ = self._loaded
-        with suppress(OSError):  # which includes `ssl.SSLError`, as for a key that doesn't match
+        with suppress(InvalidRequest):  # as for a key that doesn't match
             contents = self._read()
             if contents is not None and contents != old_contents:
                 # Without a password, OpenSSL would prompt on the terminal for that of an encrypted key.
                 self._loaded = (contents, self._build(password=""))
         return self.last()
 
-    def _read(self) -> list[bytes] | None:
-        """Returns the files' contents, or `None` unless all are regular files. Reading a pipe could block."""
-        paths = [path for path in self._paths if path]
-        if not all(path.is_file() for path in paths):
-            return None
-        return [path.read_bytes() for path in paths]
+    def _read(self) -> list[bytes | None] | None:
+        """Returns the files' contents, or `None` unless all are regular files."""
+        settings = zip(("ca", "certificate", "key"), self._paths)
+        contents = [read_regular_file(setting, path) for setting, path in settings if path]
+        return None if None in contents else contents
 
     def _build(self, password: str | None) -> ssl.SSLContext:
         ca, certificate, key = self._paths
-        context = ssl.create_default_context(cafile=ca)
+        try:
+            context = ssl.create_default_context(cafile=ca)
+        except OSError as error:  # the errors of `ssl` have no path
+            raise InvalidRequest("ca", f"failed to load the PEM file: {error}") from error
         context.set_alpn_protocols(["http/1.1"])  # which the gRPC port refuses
         if certificate:
-            context.load_cert_chain(certificate, key, password)
+            try:
+                context.load_cert_chain(certificate, key, password)
+            except OSError as error:
+                raise InvalidRequest("certificate", f"failed to load the PEM file with its key: {error}") from error
         return context

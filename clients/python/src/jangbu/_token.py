@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 from ._errors import InvalidRequest
+from ._files import read_regular_file
 
 #: How long a token is used before its file is read again, in seconds.
 _RELOAD_INTERVAL = 1.0
@@ -47,13 +48,10 @@ class TokenSource:
         return self._token
 
     def _read(self, path: Path) -> str:
-        try:
-            # Reading a pipe could block for ever.
-            if not path.is_file():
-                raise InvalidRequest(self.setting, f"{path} is missing, or is not a regular file")
-            token = path.read_text("utf-8-sig", errors="replace").strip()
-        except OSError as error:
-            raise InvalidRequest(self.setting, f"failed to read the file: {error}") from error
+        content = read_regular_file(self.setting, path)
+        if content is None:
+            raise InvalidRequest(self.setting, "is not a regular file")
+        token = content.decode("utf-8-sig", errors="replace").strip()
         if not _TOKEN.fullmatch(token):
-            raise InvalidRequest(self.setting, f"{path} doesn't contain a token")
+            raise InvalidRequest(self.setting, "the file doesn't contain a token")
         return token
