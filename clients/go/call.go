@@ -3,11 +3,11 @@
 package jangbu
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -68,11 +68,19 @@ type call struct {
 	flight       *flight       // the flight that carries the call, or nil while the call is in its lane
 	hasEnded     bool
 	inDoubt      bool
+	doubt        *Error // the error of the latest attempt whose outcome is unknown, if such an attempt has ended
 	wrongCluster string // the response of a node of another cluster, if an attempt has met one
 }
 
+const clusterIDRequired = "is required for writes: set JANGBU_CLUSTER_ID, or pass the id in the client's settings. " +
+	"`jangbu cluster status` prints the id, and `jangbu dev env` sets it for a development cluster"
+
 // do makes a call, and waits for its result, which has the type T.
 func do[T any](ctx context.Context, q *queue, op operation) (T, error) {
+	if op.isWrite && q.config.ClusterID == "" {
+		var none T
+		return none, invalid("ClusterID", "%s", clusterIDRequired)
+	}
 	c := &call{operation: op, ctx: ctx, calledAt: time.Now(), timeout: q.config.Timeout, done: make(chan struct{})}
 	c.deadline = c.calledAt.Add(c.timeout + c.wait)
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(c.deadline) {
@@ -144,22 +152,35 @@ func (c *call) finalError(last Error) *Error {
 	if last.Kind == ErrRefused {
 		return &last // A refusal by the ledger resolves any doubt.
 	}
-	isUnserved := last.Kind == ErrUnavailable || last.Kind == ErrOverloaded
-	if expiry := c.expiry(); expiry != nil && isUnserved {
-		last.detail += ": " + expiry.Error()
-		last.cause = errors.Join(expiry, last.cause)
-	}
 	if c.isWrite && c.inDoubt {
-		unknown := &Error{Kind: ErrOutcomeUnknown, detail: last.detail, cause: last.cause}
-		unknown.IDs = slices.Clone(c.ids)
-		unknown.TransactionID = c.transactionID
-		if !strings.Contains(unknown.detail, c.wrongCluster) {
-			unknown.detail += "; " + c.wrongCluster
-		}
-		return unknown
+		return c.unknownOutcome()
 	}
-	if c.wrongCluster != "" && isUnserved {
+	if last.Kind != ErrUnavailable && last.Kind != ErrOverloaded {
+		return &last
+	}
+	c.addExpiry(&last)
+	if c.wrongCluster != "" {
 		return &Error{Kind: ErrNotAllowed, Reason: ReasonWrongCluster, detail: c.wrongCluster, cause: last.cause}
 	}
 	return &last
+}
+
+// unknownOutcome returns the error of a write in doubt. It doesn't quote a later attempt that did nothing, because the
+// caller could take that for the outcome of the whole call.
+func (c *call) unknownOutcome() *Error {
+	// A call that leaves its batch during the first attempt has no failed attempt to quote.
+	doubt := cmp.Or(c.doubt, unavailable("no response within the timeout"))
+	unknown := &Error{Kind: ErrOutcomeUnknown, detail: doubt.detail, cause: doubt.cause}
+	unknown.IDs = slices.Clone(c.ids)
+	unknown.TransactionID = c.transactionID
+	c.addExpiry(unknown)
+	return unknown
+}
+
+// addExpiry makes an error match the error of the call's context, if the caller no longer waits.
+func (c *call) addExpiry(failure *Error) {
+	if expiry := c.expiry(); expiry != nil {
+		failure.detail += ": " + expiry.Error()
+		failure.cause = errors.Join(expiry, failure.cause)
+	}
 }

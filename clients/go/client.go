@@ -1,6 +1,6 @@
 // Package jangbu is a client for Jangbu, the highly available ledger.
 //
-// Create one [Client] with [NewClient], and share it. [Client.Transactions] books payments under your own ids, and
+// Create one [Client] with [NewClient], and share it. [Client.Ledger] books payments under your own ids, and
 // [Client.CreateTransfer] is the low-level API. A call tries up to three nodes with the same id, and concurrent calls
 // are batched.
 //
@@ -50,14 +50,15 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Config holds the settings for a [Client]. Only Nodes is required, and a zero value selects the default.
+// Config holds the settings for a [Client]. Only Nodes is required, and a zero value selects the default. Printing
+// or logging a Config doesn't reveal its credentials.
 type Config struct {
 	// Nodes are the HTTP addresses of the voters (listen.api), as host:port. Tests may use http://host:port.
 	Nodes []string
 	// ReadEndpoints are the addresses of read replicas. Reads fall back to the voters if a replica fails.
 	ReadEndpoints []string
-	// ClusterID is the cluster that the client is allowed to use. The default is the cluster of the first node that
-	// responds.
+	// ClusterID is the cluster that the client is allowed to use. The default is the variable JANGBU_CLUSTER_ID.
+	// Without an id, every write fails with [ErrInvalidRequest].
 	ClusterID string
 
 	// CAFile is the PEM file of the cluster's certificate authority (CA). The default is the system's CAs.
@@ -66,7 +67,7 @@ type Config struct {
 	// they change.
 	CertFile, KeyFile string
 	// TLS holds additional settings, such as GetClientCertificate. The three files take precedence over its fields.
-	TLS *tls.Config
+	TLS *tls.Config `json:"-"`
 
 	// Token is the bearer token for the voters.
 	Token string
@@ -98,7 +99,7 @@ type Config struct {
 	QueueMax int
 
 	// OnAttempt observes each HTTP request, and may add headers such as traceparent.
-	OnAttempt AttemptHook
+	OnAttempt AttemptHook `json:"-"`
 }
 
 // ConfigFromEnv reads the settings from JANGBU_HTTP_ENDPOINTS (comma-separated), JANGBU_CA, JANGBU_CERT, JANGBU_KEY,
@@ -143,6 +144,7 @@ func milliseconds(duration time.Duration) string {
 }
 
 func (c *Config) setDefaults() {
+	c.ClusterID = cmp.Or(c.ClusterID, os.Getenv("JANGBU_CLUSTER_ID"))
 	c.Read = cmp.Or(c.Read, Linearizable)
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.AttemptTimeout = cmp.Or(c.AttemptTimeout, 2*time.Second)
@@ -156,7 +158,7 @@ func (c *Config) checkBounds() error {
 	case len(c.Nodes) == 0:
 		return invalid("Nodes", "is empty (ConfigFromEnv reads it from JANGBU_HTTP_ENDPOINTS)")
 	case c.ClusterID != "" && !clusterIDPattern.MatchString(c.ClusterID):
-		return invalid("ClusterID", "must be 32 lowercase hexadecimal digits")
+		return invalid("ClusterID", "must be 32 lowercase hexadecimal digits (the default is JANGBU_CLUSTER_ID)")
 	case !consistencyPattern.MatchString(string(c.Read)):
 		return invalid("Read", "must be Linearizable, Local, or a MaxStaleness of at least a millisecond")
 	case c.BatchesMax < 0:

@@ -19,6 +19,8 @@ import (
 
 const patience = time.Minute
 
+const testClusterID = "a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1"
+
 // fixture has a client with one batch in flight, and a node that responds only when the test says so.
 type fixture struct {
 	*testing.T
@@ -39,6 +41,7 @@ func newFixture(t *testing.T) *fixture {
 	t.Cleanup(f.server.Close)
 	var err error
 	config := Config{Nodes: []string{f.server.URL}, BatchesMax: 1, Timeout: time.Hour, AttemptTimeout: time.Hour}
+	config.ClusterID = testClusterID
 	f.client, err = NewClient(config)
 	f.expectError(err, nil)
 	t.Cleanup(func() { f.client.Close() })
@@ -133,6 +136,22 @@ func TestConfigFromEnvReadsTheClusterID(t *testing.T) {
 			t.Fatalf("the cluster id is %q, want %q", got, id)
 		}
 	}
+}
+
+func TestTheClusterIDDefaultsToTheEnvironment(t *testing.T) {
+	nodes := []string{"127.0.0.1:1"}
+	own := strings.Repeat("b2", 16)
+	t.Setenv("JANGBU_CLUSTER_ID", testClusterID)
+	for setting, want := range map[string]string{"": testClusterID, own: own} {
+		client, err := NewClient(Config{Nodes: nodes, ClusterID: setting})
+		if err != nil || client.cluster.id != want {
+			t.Fatalf("the setting %q doesn't select the cluster %q: %v", setting, want, err)
+		}
+	}
+	t.Setenv("JANGBU_CLUSTER_ID", "")
+	client, _ := NewClient(Config{Nodes: nodes})
+	_, err := client.Ledger("eur").Open(t.Context(), "bank")
+	expectInvalid(t, err, "ClusterID")
 }
 
 func TestCancellingAfterSendingIsAnUnknownOutcome(t *testing.T) {

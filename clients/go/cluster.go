@@ -2,13 +2,13 @@
 //
 //	a result, a refusal, malformed, forbidden ─► return it
 //	overloaded                                ─► the same node, after the delay that it asks for
-//	the cluster's id or a credential is new   ─► the same node, within the same attempt
+//	a credential is new                       ─► the same node, within the same attempt
 //	unavailable, unreachable, another cluster ─► the next node
 //	cut, silent, or no response of a node     ─► the next node; the request is now in doubt
 //
 // Invariants
 //   - A retry has the same body, byte for byte, unless a mixed request was divided (mixing.go).
-//   - Every request names the client's cluster, so no node carries one out before that cluster is fixed.
+//   - Every write names the client's cluster, so no node of another cluster carries it out.
 //   - The doubt of an attempt is reported, whatever the later attempts say.
 
 package jangbu
@@ -30,16 +30,15 @@ const (
 	pauseMin, pauseMax = 20 * time.Millisecond, 500 * time.Millisecond
 	// voterAvoidedFor is about as long as a restart takes.
 	voterAvoidedFor = 5 * time.Second
-	// Every node refuses unknownCluster, and reports the id of its own cluster.
-	unknownCluster = "unknown"
 )
 
 type cluster struct {
 	voters   []*node
 	replicas []*node
+	// id is empty if the application has specified no cluster. The client can then only read.
+	id string
 
 	mu          sync.Mutex
-	id          string // set once: by the application, or by the first voter that reports an id
 	replicaTurn int
 }
 
@@ -62,8 +61,7 @@ func newCluster(config *Config) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	id := cmp.Or(config.ClusterID, unknownCluster)
-	return &cluster{voters: voters, replicas: replicas, id: id}, nil
+	return &cluster{voters: voters, replicas: replicas, id: config.ClusterID}, nil
 }
 
 func (c *cluster) close() {
@@ -87,6 +85,9 @@ func (c *cluster) send(ctx context.Context, f *flight) outcome {
 		tries[voter]++
 		result := c.attempt(ctx, voter, f, f.attemptTimeout(attempts == 0))
 		c.noteOutcome(voter, result)
+		if result.inDoubt {
+			f.noteDoubt(result.err)
+		}
 		inDoubt = inDoubt || result.inDoubt
 		result.inDoubt = inDoubt
 		if !result.mayRetry || f.mustSplit(result) {
@@ -125,13 +126,13 @@ func backoff(retriesAfterFirstRound int) time.Duration {
 	return rand.N(min(pauseMax, pauseMin<<doublings))
 }
 
-// attempt sends the request to one voter, and again if the response leads to the cluster's id or a new credential.
+// attempt sends the request to one voter, and again if the response leads to a new credential.
 func (c *cluster) attempt(ctx context.Context, voter *node, f *flight, timeout time.Duration) outcome {
 	ctx, cancel := context.WithTimeout(ctx, min(timeout, time.Until(f.deadline)))
 	defer cancel()
 	c.noteAttempt(voter)
 	for {
-		sent := envelope{clusterID: c.currentID(), token: voter.token.get(tokenAgeMax)}
+		sent := envelope{clusterID: c.id, token: voter.token.get(tokenAgeMax)}
 		sentTLS := voter.tlsSettings(tlsAgeMax)
 		result := voter.exchange(ctx, f, sent)
 		isUnauthenticated := result.status == http.StatusUnauthorized && !result.inDoubt
@@ -139,14 +140,11 @@ func (c *cluster) attempt(ctx context.Context, voter *node, f *flight, timeout t
 			f.unseal()
 			continue
 		}
-		if result.clusterID == "" {
-			return result
-		}
-		f.unseal()
-		if sent.clusterID != unknownCluster || !c.learnID(result.clusterID) {
+		if result.isWrongCluster {
+			f.unseal()
 			f.noteWrongCluster(result.err.detail)
-			return result
 		}
+		return result
 	}
 }
 
@@ -184,20 +182,4 @@ func (n *node) avoidAtLeast(duration time.Duration) {
 	if until := time.Now().Add(duration); until.After(n.avoidedUntil) {
 		n.avoidedUntil = until
 	}
-}
-
-func (c *cluster) currentID() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.id
-}
-
-// learnID fixes the client's cluster unless that is fixed already, and reports whether the cluster has this id.
-func (c *cluster) learnID(id string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.id == unknownCluster {
-		c.id = id
-	}
-	return c.id == id
 }

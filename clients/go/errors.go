@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 )
@@ -22,7 +23,8 @@ var (
 	// ErrRefused. In a group, the other steps may have moved money: check the Results before you resend any of them
 	// under a new id.
 	ErrHoldEnded = fmt.Errorf("hold ended: %w", ErrRefused)
-	// ErrAlreadyBooked means that an earlier call booked the step with different arguments. It is not a refusal.
+	// ErrAlreadyBooked means that an earlier call booked the step with different arguments, or that a repeated hold has
+	// already been captured. It is not a refusal.
 	ErrAlreadyBooked = errors.New("already booked with a different body")
 	// ErrHistoryChanged means that a cursor isn't in the cluster's history, for example after a restore.
 	ErrHistoryChanged = errors.New("history changed")
@@ -91,6 +93,9 @@ func (e *Error) Error() string {
 
 // summary returns the node's explanation of a step's refusal, or otherwise the error's kind and its status or reason.
 func (e *Error) summary() string {
+	if e.isCapturedHold() {
+		return "already captured"
+	}
 	// The transaction's state may be the cause instead of the stored refusal.
 	if e.Step != nil && e.Step.Refusal != nil && e.Step.Refusal.Cause == e.Status {
 		return e.Step.Refusal.Message
@@ -99,6 +104,11 @@ func (e *Error) summary() string {
 		return fmt.Sprintf("%v (%s)", e.Kind, code)
 	}
 	return fmt.Sprint(e.Kind)
+}
+
+// isCapturedHold reports whether the error belongs to an identical retry of a hold that has since been captured.
+func (e *Error) isCapturedHold() bool {
+	return e.Kind == ErrAlreadyBooked && e.Step != nil && e.Step.Status.OK()
 }
 
 // Is reports whether the target is the error's kind or its status.
@@ -125,6 +135,10 @@ func (e *Error) advice() string {
 		return "this call had no effect: retry later"
 	case e.Kind == ErrOverloaded:
 		return fmt.Sprint("this call had no effect: retry in ", e.RetryAfter)
+	case e.isCapturedHold():
+		return "the transaction has been paid, and this call reserved nothing"
+	case e.Kind == ErrAlreadyBooked && len(e.Results) == 1 && e.Results[0].Step == StepCapture:
+		return "a tip or an extra charge needs its own transaction"
 	case e.Kind == ErrAlreadyBooked:
 		return "don't book it again under a new id"
 	case e.Step != nil:
@@ -161,6 +175,15 @@ func (e *Error) stepAdvice() string {
 
 func invalid(field, format string, arguments ...any) *Error {
 	return &Error{Kind: ErrInvalidRequest, Field: field, detail: fmt.Sprintf(format, arguments...)}
+}
+
+// unreadable returns the error for a credential file. It omits the path, which may be a secret passed by mistake.
+func unreadable(setting string, err error) *Error {
+	var withPath *fs.PathError
+	if errors.As(err, &withPath) {
+		return invalid(setting, "must be the path of a readable file: %v", withPath.Err)
+	}
+	return invalid(setting, "must be the path of a readable file")
 }
 
 func unavailable(format string, arguments ...any) *Error {

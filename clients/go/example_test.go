@@ -1,4 +1,4 @@
-// These examples run on a real cluster: jangbu dev start; eval "$(jangbu dev env)"; go test
+// These examples run on a development cluster that has the ledger "eur". See README.md.
 
 package jangbu_test
 
@@ -37,12 +37,39 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// openAccount creates an account in the ledger 700. Its first call also makes the client.
-func openAccount(flags ...jangbu.AccountFlag) jangbu.ID {
+// connect returns the ledger "eur". Its first call also creates the client.
+func connect() jangbu.Transactions {
 	if client == nil {
 		client = must(jangbu.NewClient(jangbu.ConfigFromEnv()))
 	}
-	return must(client.CreateAccount(ctx, jangbu.NewAccount{ID: jangbu.NewID(), Ledger: 700, Code: 1, Flags: flags})).ID
+	return client.Ledger("eur")
+}
+
+// unique appends a new key to a prefix. An application uses its own keys, such as the order's number.
+func unique(prefix string) string { return prefix + ":" + jangbu.NewID().String() }
+
+func topUp(wallet jangbu.ID, units int64) {
+	bank := []jangbu.Source{{AccountID: jangbu.Named("bank")}}
+	must(connect().Pay(ctx, unique("top-up"), []jangbu.Item{{Amount: jangbu.Units(units), Sources: bank, To: wallet}}))
+}
+
+// newWallet returns the name of a new wallet that has this balance.
+func newWallet(units int64) jangbu.ID {
+	wallet := jangbu.Named(unique("wallet"))
+	topUp(wallet, units)
+	return wallet
+}
+
+// meal returns the items of an order.
+func meal(wallet, restaurant jangbu.ID, units int64) []jangbu.Item {
+	sources := []jangbu.Source{{AccountID: wallet}}
+	return []jangbu.Item{{Name: "food", Amount: jangbu.Units(units), Sources: sources, To: restaurant}}
+}
+
+// openAccount creates a numeric account in the ledger 700, for the examples with single transfers.
+func openAccount() jangbu.ID {
+	connect()
+	return must(client.CreateAccount(ctx, jangbu.NewAccount{ID: jangbu.NewID(), Ledger: 700, Code: 1})).ID
 }
 
 func transfer(from, to jangbu.ID, units int64) jangbu.NewTransfer {
@@ -56,78 +83,61 @@ func transfer(from, to jangbu.ID, units int64) jangbu.NewTransfer {
 	}
 }
 
-// A ride is held, captured with splits, and refunded in part.
+// An order is held, captured with a fee, and refunded in part. The restaurant pays for the refund, so the fee stays.
 func ExampleTransactions() {
-	wallet, clearing, fees, driver := openAccount(), openAccount(), openAccount(), openAccount()
-	orders := client.Transactions(700)
-	ride := "ride-" + jangbu.NewID().String() // in an application, the order's number
+	eur, wallet, restaurant := connect(), newWallet(50_00), jangbu.Named(unique("restaurant"))
+	order := unique("order")
+	must(eur.Hold(ctx, order, meal(wallet, restaurant, 20_00), time.Hour))
 
-	sources := []jangbu.Source{{AccountID: wallet}}
-	estimate := jangbu.Item{Name: "fare", Amount: jangbu.Units(2000), Code: 3, Sources: sources, To: clearing}
-	must(orders.Hold(ctx, ride, []jangbu.Item{estimate}, time.Hour))
+	fee := []jangbu.Split{{AccountID: jangbu.Named("fees"), Kind: "fee", Share: "10/100"}}
+	must(eur.Capture(ctx, order, []jangbu.Item{{Name: "food", Amount: jangbu.Units(18_00), Splits: fee}}))
+	amounts := map[string]jangbu.Amount{"food": jangbu.Units(5_00)}
+	must(eur.Refund(ctx, order, "case-4", amounts, jangbu.WithPaidBy(restaurant)))
 
-	splits := []jangbu.Split{{AccountID: fees, Code: 5, Share: "1/5"}, {AccountID: driver, Code: 4, Rest: true}}
-	must(orders.Capture(ctx, ride, []jangbu.Item{{Name: "fare", Amount: jangbu.Units(1800), Splits: splits}}))
-	must(orders.Refund(ctx, ride, "case-4", map[string]jangbu.Amount{"fare": jangbu.Units(500)}))
-
-	fmt.Println("refunded:", must(orders.Get(ctx, ride)).Items[0].Refunded)
-	fmt.Println("the driver has:", must(client.GetAccount(ctx, driver)).Balance)
+	for _, line := range must(eur.Statement(ctx, restaurant, jangbu.StatementOptions{Limit: 20})).Lines {
+		fmt.Println(line.Step, line.Amount, line.BalanceAfter)
+	}
 	// Output:
-	// refunded: 500
-	// the driver has: 1040
+	// refund -500 1120
+	// capture 1620 1620
 }
 
 // A part of a hold is captured, and the rest stays reserved under a new id.
 func ExampleClient_Together() {
-	wallet, hotel := openAccount(), openAccount()
-	sources := []jangbu.Source{{AccountID: wallet}}
-	room := func(units int64) []jangbu.Item {
-		return []jangbu.Item{{Amount: jangbu.Units(units), Code: 3, Sources: sources, To: hotel}}
-	}
-	stay := "stay-" + jangbu.NewID().String()
-	must(client.Transactions(700).Hold(ctx, stay+":1", room(6000), time.Hour))
+	eur, wallet, restaurant := connect(), newWallet(60_00), jangbu.Named(unique("restaurant"))
+	tab := unique("tab")
+	must(eur.Hold(ctx, tab+":1", meal(wallet, restaurant, 60_00), time.Hour))
 
-	// Capture 20.00, and keep the rest reserved.
-	steps := jangbu.Steps(700)
-	results, err := client.Together(ctx, []jangbu.PreparedStep{
-		steps.Capture(stay+":1", []jangbu.Item{{Amount: jangbu.Units(2000)}}),
-		steps.Hold(stay+":2", room(4000), time.Hour),
-	})
-	if err != nil {
-		log.Fatal(err)
-	}
+	steps := jangbu.NamedSteps("eur")
+	results := must(client.Together(ctx, []jangbu.PreparedStep{
+		steps.Capture(tab+":1", []jangbu.Item{{Name: "food", Amount: jangbu.Units(20_00)}}),
+		steps.Hold(tab+":2", meal(wallet, restaurant, 40_00), time.Hour),
+	}))
 	fmt.Println(results[0].State, results[1].State)
 	// Output: posted held
 }
 
 // A refused payment is tried again on purpose, after a top-up.
 func ExampleWithAttempt() {
-	bank, shop, wallet := openAccount(), openAccount(), openAccount(jangbu.AccountDebitsMustNotExceedCredits)
-	orders := client.Transactions(700)
-	order := "order-" + jangbu.NewID().String()
-	sources := []jangbu.Source{{AccountID: wallet}}
-	items := []jangbu.Item{{Amount: jangbu.Units(900), Code: 1, Sources: sources, To: shop}}
+	eur, wallet, order := connect(), newWallet(5_00), unique("order")
+	items := meal(wallet, jangbu.Named(unique("restaurant")), 9_00)
 
-	_, err := orders.Pay(ctx, order, items)
+	_, err := eur.Pay(ctx, order, items)
 	var refusal *jangbu.Error
 	if errors.Is(err, jangbu.StatusExceedsCredits) && errors.As(err, &refusal) {
-		fromBank := []jangbu.Source{{AccountID: bank}}
-		topUp := jangbu.Item{Amount: jangbu.Units(1000), Code: 2, Sources: fromBank, To: wallet}
-		must(orders.Pay(ctx, "top-up-"+wallet.String(), []jangbu.Item{topUp}))
-		paid := must(orders.Pay(ctx, order, items, jangbu.WithAttempt(refusal.NextAttempt)))
-		fmt.Println(paid.State)
+		topUp(wallet, 10_00)
+		fmt.Println(must(eur.Pay(ctx, order, items, jangbu.WithAttempt(refusal.NextAttempt))).State)
 	}
 	// Output: posted
 }
 
 func ExampleWithConditions() {
-	wallet, shop := openAccount(), openAccount()
-	orders := client.Transactions(700)
-	items := []jangbu.Item{{Amount: jangbu.Units(300), Code: 1, Sources: []jangbu.Source{{AccountID: wallet}}, To: shop}}
-	spendingCap := jangbu.WithConditions(jangbu.MaxDebits(wallet, jangbu.Units(500)))
+	eur, wallet := connect(), newWallet(50_00)
+	items := meal(wallet, jangbu.Named(unique("restaurant")), 3_00)
+	spendingCap := jangbu.WithConditions(jangbu.MaxDebits(wallet, jangbu.Units(5_00)))
 
-	fmt.Println(must(orders.Pay(ctx, "first-"+wallet.String(), items, spendingCap)).State)
-	_, err := orders.Pay(ctx, "second-"+wallet.String(), items, spendingCap)
+	fmt.Println(must(eur.Pay(ctx, unique("order"), items, spendingCap)).State)
+	_, err := eur.Pay(ctx, unique("order"), items, spendingCap)
 	fmt.Println(errors.Is(err, jangbu.StatusAboveMaxDebits))
 	// Output:
 	// posted
@@ -164,26 +174,10 @@ func ExampleClient_Chain() {
 	// created: 0
 }
 
-func ExampleClient_AccountTransfers() {
-	payer, payee := openAccount(), openAccount()
-	created := must(client.CreateTransfers(ctx, transfer(payer, payee, 100), transfer(payer, payee, 20)))
-	filter := jangbu.Filter{Since: created[0].Timestamp.UTC(), Reversed: true}
-	for line, err := range client.AccountTransfers(ctx, payer, filter) {
-		if err != nil {
-			log.Fatal(err)
-		}
-		fmt.Println(line.Amount, line.BalanceAfter)
-	}
-	// Output:
-	// 20 -120
-	// 100 -100
-}
-
-func ExampleClient_Events() {
-	payer, payee := openAccount(), openAccount()
-	created := must(client.CreateTransfer(ctx, transfer(payer, payee, 100)))
-	options := jangbu.EventOptions{Ledger: 700, After: created.Timestamp - 1}
-	for page, err := range client.Events(ctx, jangbu.Beginning, options) {
+func ExampleTransactions_Events() {
+	eur := connect()
+	wallet := must(eur.Account(ctx, newWallet(1_00).String()))
+	for page, err := range eur.Events(ctx, jangbu.Beginning, jangbu.EventOptions{After: wallet.Timestamp}) {
 		if err != nil {
 			log.Fatal(err)
 		}

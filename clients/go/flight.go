@@ -164,6 +164,15 @@ func (f *flight) unseal() {
 	f.sentCount--
 }
 
+// noteDoubt records the error of an attempt whose outcome is unknown, which ErrOutcomeUnknown quotes.
+func (f *flight) noteDoubt(failure *Error) {
+	f.queue.mu.Lock()
+	defer f.queue.mu.Unlock()
+	for _, c := range f.calls {
+		c.doubt = failure
+	}
+}
+
 func (f *flight) noteWrongCluster(message string) {
 	f.queue.mu.Lock()
 	defer f.queue.mu.Unlock()

@@ -20,9 +20,9 @@ type ID struct {
 	name    string
 }
 
-// Named returns an account's name, such as "wallet:alice", for use in an [Item] or a [Condition]. Everywhere else, the
-// call fails with [ErrInvalidRequest] without sending a request. The result never equals the account's numeric id,
-// which [Transactions.Account] returns.
+// Named returns an account's name, such as "wallet:alice", for use in a step or in [Transactions.Statement].
+// Everywhere else, the call fails with [ErrInvalidRequest] without sending a request. The result never equals the
+// account's numeric id, which [Transactions.Account] returns.
 func Named(name string) ID { return ID{isNamed: true, name: name} }
 
 // IDOf returns the id with this number, so a signed database key can be used without conversion. A call with a negative
@@ -73,6 +73,9 @@ func (id *ID) UnmarshalText(text []byte) error {
 // AccountID derives an account id from the application's own key. All Jangbu client libraries derive the same id. The
 // secret prevents other clients from claiming the id first, and must contain at least 16 random bytes. Back up the
 // secret, and never change it.
+//
+// Normalize a key that isn't ASCII to Unicode form NFC. This function doesn't check the form, and two forms of the same
+// text derive different ids.
 func AccountID(secret []byte, ledger uint32, key string) (ID, error) {
 	if len(secret) < 16 {
 		return ID{}, invalid("secret", "must be at least 16 bytes long")

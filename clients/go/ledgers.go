@@ -90,13 +90,15 @@ func (l ledgerKey) is(number uint32, name string) bool {
 	return number == l.Number
 }
 
-// path returns the ledger's path. The caller must have checked the name.
-func (l ledgerKey) path() string {
+// inURL returns the ledger's name or number. The caller must have checked the name.
+func (l ledgerKey) inURL() string {
 	if l.isNamed {
-		return "/v1/ledgers/" + l.Name
+		return l.Name
 	}
-	return fmt.Sprintf("/v1/ledgers/%d", l.Number)
+	return fmt.Sprint(l.Number)
 }
+
+func (l ledgerKey) path() string { return "/v1/ledgers/" + l.inURL() }
 
 func (l ledgerKey) transactionPath(id string) string { return l.path() + "/transactions/" + id }
 

@@ -21,8 +21,14 @@ func scriptedClient(t *testing.T, responses map[string]string) *Client {
 		}
 		io.WriteString(w, response)
 	}))
+	return clientOf(t, server)
+}
+
+// clientOf returns a client of the server. Both are closed when the test ends.
+func clientOf(t *testing.T, server *httptest.Server) *Client {
 	t.Cleanup(server.Close)
-	client, err := NewClient(Config{Nodes: []string{server.URL}, Timeout: patience, AttemptTimeout: patience})
+	config := Config{Nodes: []string{server.URL}, ClusterID: testClusterID, Timeout: patience, AttemptTimeout: patience}
+	client, err := NewClient(config)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,6 +52,41 @@ func TestAStepPassesItsNamesOn(t *testing.T) {
 	}
 	if _, err := client.Together(t.Context(), []PreparedStep{NamedSteps("eur").Pay("a", items)}); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestARefundNamesItsPayerAndReportsTheBalances(t *testing.T) {
+	const request = `PUT /v1/ledgers/eur/transactions/a/refunds/b {"all":true,"paid_by":"goodwill","include_legs":true}`
+	const key = `"ledger":978,"transaction_id":"a","step":"refund","refund_id":"b"`
+	const effects = `"legs":[{"id":"1"}],"balances":[{"account_name":"goodwill","balance":"-7"}]`
+	const result = `{` + key + `,"status":"created","booked":true,` + effects + `}`
+	eur := scriptedClient(t, map[string]string{request: result}).Ledger("eur")
+	refunded, err := eur.RefundAll(t.Context(), "a", "b", WithPaidBy(Named("goodwill")), IncludeLegs())
+	if err != nil || len(refunded.Balances) != 1 || refunded.Balances[0].Balance != BalanceOf(-7) {
+		t.Errorf("got %v, %v", refunded, err)
+	}
+}
+
+func TestAPayerThatIsMalformedOrMisplacedIsRefused(t *testing.T) {
+	client, ctx := scriptedClient(t, nil), t.Context()
+	for _, payer := range []ID{{}, IDOf(-1), Named("")} {
+		_, err := client.Ledger("eur").RefundAll(ctx, "a", "b", WithPaidBy(payer))
+		expectInvalid(t, err, "paid_by")
+	}
+	goodwill := WithPaidBy(Named("goodwill"))
+	_, err := client.Ledger("eur").CaptureAll(ctx, "a", goodwill)
+	expectInvalid(t, err, "paid_by")
+	_, err = client.Together(ctx, []PreparedStep{NamedSteps("eur").RefundAll("a", "b")}, goodwill)
+	expectInvalid(t, err, "paid_by")
+}
+
+func TestAVoidedTransactionKeepsItsRefusal(t *testing.T) {
+	const refusal = `"refusal":{"cause":"exceeds_credits"}`
+	const voided = `{"ledger":978,"transaction_id":"a","state":"voided","steps":[],` + refusal + `}`
+	eur := scriptedClient(t, map[string]string{"GET /v1/ledgers/eur/transactions/a ": voided}).Ledger("eur")
+	found, err := eur.Get(t.Context(), "a")
+	if err != nil || found.Refusal == nil || found.Refusal.Cause != StatusExceedsCredits {
+		t.Errorf("got %v, %v", found, err)
 	}
 }
 
@@ -112,6 +153,11 @@ func TestANameThatIsEmptyNumericOrUnsafeInAPathIsRefused(t *testing.T) {
 		expectInvalid(t, err, "ledger_name")
 		_, err = eur.Account(ctx, name)
 		expectInvalid(t, err, "name")
+		_, err = eur.Statement(ctx, Named(name), StatementOptions{})
+		expectInvalid(t, err, "account")
+		for _, err := range eur.Accounts(ctx, name, AccountsFilter{}) {
+			expectInvalid(t, err, "kind")
+		}
 		_, err = eur.Capture(ctx, "a", []Item{{Amount: All, To: Named(name)}})
 		expectInvalid(t, err, "items[0].to")
 		_, err = eur.CaptureAll(ctx, "a", WithConditions(MinBalance(Named(name), BalanceOf(0))))

@@ -91,10 +91,17 @@ type EventOptions struct {
 // Events follows the change events after a cursor, page by page, until the loop exits or an error occurs. A page may be
 // empty. Store each page's cursor together with the effects of its events, and resume from that cursor after an error.
 func (c *Client) Events(ctx context.Context, after Cursor, options EventOptions) iter.Seq2[Events, error] {
+	return c.followEvents(ctx, after, parameter("ledger", options.Ledger), options)
+}
+
+// followEvents returns the iterator of Events. ledgerParameter is the part of the query that selects a ledger, or "".
+func (c *Client) followEvents(
+	ctx context.Context, after Cursor, ledgerParameter string, options EventOptions,
+) iter.Seq2[Events, error] {
 	return func(yield func(Events, error) bool) {
 		cursor := after
 		for {
-			events, err := c.pollEvents(ctx, cursor, options)
+			events, err := c.pollEvents(ctx, cursor, ledgerParameter, options)
 			if !yield(events, err) || err != nil {
 				return
 			}
@@ -103,7 +110,9 @@ func (c *Client) Events(ctx context.Context, after Cursor, options EventOptions)
 	}
 }
 
-func (c *Client) pollEvents(ctx context.Context, cursor Cursor, options EventOptions) (Events, error) {
+func (c *Client) pollEvents(
+	ctx context.Context, cursor Cursor, ledgerParameter string, options EventOptions,
+) (Events, error) {
 	if cursor == "" {
 		return Events{}, invalid("cursor", "must be a cursor from a page or an event, or Beginning")
 	}
@@ -113,7 +122,7 @@ func (c *Client) pollEvents(ctx context.Context, cursor Cursor, options EventOpt
 	}
 	query := parameter("cursor", cursor) +
 		parameter("after", formatInstant(options.After)) +
-		parameter("ledger", options.Ledger) +
+		ledgerParameter +
 		parameter("wait", milliseconds(wait))
 	isComplete := func(event ChangeEvent) bool { return event.Cursor != "" && hasID(event.Transfer) }
 	isPage := func(p *Events) bool { return p.Cursor != "" && p.Events != nil && every(p.Events, isComplete) }
@@ -195,25 +204,42 @@ func parameter[T comparable](name string, value T) string {
 
 // listRecords returns a list's iterator. A record for which belongs is false exposes a stray response.
 func listRecords[R any](ctx context.Context, c *Client, l listing, belongs func(R) bool) iter.Seq2[R, error] {
+	path, err := l.firstPage(c.read)
+	if err != nil {
+		return failedList[R](err)
+	}
 	parse := parser(func(p *page[R]) bool { return p.hasOnly(belongs) && isNextOf(l.path, p.Next) })
+	return followPages[R](ctx, c, request{path: path, id: l.idInPath(), parse: parse}, l.filter.Limit)
+}
+
+// followPages returns an iterator over the records of all pages, or over the first limit records if limit isn't 0.
+func followPages[R any](ctx context.Context, c *Client, first request, limit int) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
 		count := 0
-		path, err := l.firstPage(c.read)
-		for err == nil && path != "" {
-			var current page[R]
-			current, err = do[page[R]](ctx, c.queue, get(request{path: path, id: l.idInPath(), parse: parse}))
+		next := first
+		for next.path != "" {
+			current, err := do[page[R]](ctx, c.queue, get(next))
+			if err != nil {
+				var none R
+				yield(none, err)
+				return
+			}
 			for _, record := range current.records() {
 				count++
-				if !yield(record, nil) || count == l.filter.Limit {
+				if !yield(record, nil) || count == limit {
 					return
 				}
 			}
-			path = current.Next
+			next.path = current.Next
 		}
-		if err != nil {
-			var none R
-			yield(none, err)
-		}
+	}
+}
+
+// failedList returns an iterator that yields only an error.
+func failedList[R any](err error) iter.Seq2[R, error] {
+	return func(yield func(R, error) bool) {
+		var none R
+		yield(none, err)
 	}
 }
 

@@ -146,7 +146,10 @@ func (n *node) strayOutcome(status int, err error) outcome {
 // message returns the bytes of a request. Every text in its head was checked or escaped earlier.
 func (n *node) message(r *request, target string, headers envelope, requestID string) []byte {
 	message := fmt.Appendf(nil, "%s %s HTTP/1.1\r\nHost: %s\r\n", r.method, target, n.address)
-	message = fmt.Appendf(message, "Jangbu-Cluster-Id: %s\r\nJangbu-Request-Id: %s\r\n", headers.clusterID, requestID)
+	message = fmt.Appendf(message, "Jangbu-Request-Id: %s\r\n", requestID)
+	if headers.clusterID != "" {
+		message = fmt.Appendf(message, "Jangbu-Cluster-Id: %s\r\n", headers.clusterID)
+	}
 	if headers.token != "" {
 		message = fmt.Appendf(message, "Authorization: Bearer %s\r\n", headers.token)
 	}

@@ -28,7 +28,7 @@ func (c *cluster) tryReplica(ctx context.Context, f *flight) (outcome, bool) {
 	if replica == nil {
 		return outcome{}, false
 	}
-	sent := envelope{clusterID: c.currentID(), token: replica.token.get(tokenAgeMax)}
+	sent := envelope{clusterID: c.id, token: replica.token.get(tokenAgeMax)}
 	if sent.token != "" && sent.token == c.voters[0].token.get(tokenAgeMax) {
 		return outcome{}, false // The read token's file now has the client's own token, which no replica may see.
 	}
@@ -46,11 +46,11 @@ func (c *cluster) tryReplica(ctx context.Context, f *flight) (outcome, bool) {
 	return result, result.err == nil || result.err.Kind == ErrNotFound
 }
 
-// nextReplica returns the replica whose turn it is, or nil. Only a voter may tell the client its cluster.
+// nextReplica returns the replica whose turn it is, or nil.
 func (c *cluster) nextReplica() *node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.replicas) == 0 || c.id == unknownCluster {
+	if len(c.replicas) == 0 {
 		return nil
 	}
 	replica := c.replicas[c.replicaTurn]

@@ -50,12 +50,12 @@ type outcome struct {
 	err    *Error
 	status int // the HTTP status of a node's error
 
-	mayRetry    bool
-	inDoubt     bool   // whether the request may have been carried out
-	isUnsent    bool   // whether no node has read the request
-	isNodeFault bool   // whether other calls should avoid the node
-	limit       string // the limit that an overloaded node names
-	clusterID   string // the node's cluster, if the request has named another
+	mayRetry       bool
+	inDoubt        bool   // whether the request may have been carried out
+	isUnsent       bool   // whether no node has read the request
+	isNodeFault    bool   // whether other calls should avoid the node
+	isWrongCluster bool   // whether the node belongs to another cluster
+	limit          string // the limit that an overloaded node names
 }
 
 // problem is the body of a node's error.
@@ -124,7 +124,7 @@ func (p *problem) outcome(address string, status int) outcome {
 		overloaded := &Error{Kind: ErrOverloaded, RetryAfter: retryAfter, detail: p.Detail}
 		return outcome{err: overloaded, mayRetry: true, limit: p.Limit}
 	case p.Reason == ReasonWrongCluster:
-		return outcome{err: unserved, mayRetry: true, isNodeFault: true, clusterID: p.ClusterID}
+		return outcome{err: unserved, mayRetry: true, isNodeFault: true, isWrongCluster: true}
 	case p.Reason == ReasonHistoryChanged:
 		return outcome{err: &Error{Kind: ErrHistoryChanged, LastCommon: p.LastCommon, detail: p.Detail}}
 	case status >= 500 || status == http.StatusTooManyRequests || status == http.StatusRequestTimeout:

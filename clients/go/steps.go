@@ -51,6 +51,10 @@ func (t Transactions) send(ctx context.Context, step PreparedStep) (StepResult, 
 	if err := stepError([]StepResult{result}); err != nil {
 		return StepResult{}, err
 	}
+	// A captured hold reserves nothing, so a caller that proceeded would deliver again without being paid again.
+	if result.Step == StepHold && result.State == TransactionPosted {
+		return StepResult{}, newStepError(ErrAlreadyBooked, "", []StepResult{result}, noStep)
+	}
 	return result, nil
 }
 
@@ -165,6 +169,7 @@ type stepBody struct {
 	Items       []sentItem      `json:"items,omitzero"`
 	All         bool            `json:"all,omitzero"`
 	Hold        *holdTerms      `json:"hold,omitzero"`
+	PaidBy      *ID             `json:"paid_by,omitzero"`
 	Conditions  []sentCondition `json:"conditions,omitzero"`
 	Attempt     *uint16         `json:"attempt,omitzero"`
 	EffectiveAt string          `json:"effective_at,omitzero"`
@@ -207,7 +212,18 @@ func (b *stepBody) check() error {
 			return inElement("conditions", index, err)
 		}
 	}
-	return checkTexts(b.Reference, b.Memo)
+	return cmp.Or(b.checkPaidBy(), checkTexts(b.Reference, b.Memo))
+}
+
+// checkPaidBy refuses an id that was never set, because an ordinary refund would charge other accounts.
+func (b *stepBody) checkPaidBy() error {
+	if b.PaidBy == nil {
+		return nil
+	}
+	if b.PaidBy.IsZero() {
+		return invalid("paid_by", "is missing")
+	}
+	return b.PaidBy.checkInStep("paid_by")
 }
 
 func (b *stepBody) legsCount() int {

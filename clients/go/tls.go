@@ -88,7 +88,7 @@ func (s *tlsSource) parse(contents tlsContents) (*tls.Config, error) {
 	if s.caFile != "" {
 		settings.RootCAs = x509.NewCertPool()
 		if !settings.RootCAs.AppendCertsFromPEM([]byte(contents.ca)) {
-			return nil, invalid("CAFile", "%s doesn't contain a PEM certificate", s.caFile)
+			return nil, invalid("CAFile", "the file doesn't contain a PEM certificate")
 		}
 	}
 	if s.certFile != "" || s.keyFile != "" {
@@ -110,12 +110,12 @@ func readPEM(setting, path string) (string, error) {
 	}
 	content, err := os.ReadFile(path)
 	if err != nil {
-		return "", invalid(setting, "%v", err)
+		return "", unreadable(setting, err)
 	}
 	// The parsers would silently skip the last certificate of a half-written file.
 	text := string(content)
 	if strings.Count(text, "-----BEGIN ") != strings.Count(text, "-----END ") {
-		return "", invalid(setting, "%s is incomplete", path)
+		return "", invalid(setting, "the file is incomplete")
 	}
 	return text, nil
 }

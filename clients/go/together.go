@@ -186,6 +186,9 @@ func (p PreparedStep) check() error {
 
 // checkOptions refuses the options that don't apply to this kind of step.
 func (p PreparedStep) checkOptions() error {
+	if p.body.PaidBy != nil && !p.isRefund() {
+		return invalid("paid_by", "is allowed only in a refund")
+	}
 	switch p.key.Step {
 	case StepHold:
 		return checkUnset("effective_at", p.body.EffectiveAt != "", "a hold")
@@ -209,6 +212,7 @@ func linkGroup(steps []PreparedStep, options []StepOption) ([]PreparedStep, erro
 		checkUnset("reference", shared.Reference != "", group),
 		checkUnset("memo", shared.Memo != "", group),
 		checkUnset("effective_at", shared.EffectiveAt != "", group),
+		checkUnset("paid_by", shared.PaidBy != nil, group),
 		checkUnset("conditions", len(shared.Conditions) > 0, group),
 	)
 	if err != nil {

@@ -69,11 +69,11 @@ func (t *token) readFile() error {
 	t.readAt = time.Now()
 	// Reading a pipe could block for ever.
 	if info, err := os.Stat(t.path); err == nil && !info.Mode().IsRegular() {
-		return invalid(t.setting, "%s is not a regular file", t.path)
+		return invalid(t.setting, "is not a regular file")
 	}
 	content, err := os.ReadFile(t.path)
 	if err != nil {
-		return invalid(t.setting, "%v", err)
+		return unreadable(t.setting, err)
 	}
 	return t.set(string(content))
 }

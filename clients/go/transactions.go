@@ -79,8 +79,14 @@ func WithAttempt(attempt uint16) StepOption {
 	return func(body *stepBody) { body.Attempt = &attempt }
 }
 
-// IncludeLegs includes the step's legs in its result, which requires an extra read on the node. Without it, Legs is
-// empty. This option may differ between a step and its retry.
+// WithPaidBy makes an account, which may be [Named], pay for a refund. The account pays the refunded amount to each
+// item's To, which repays the sources, and the splits return nothing. To keep a fee at the expense of To, pass To.
+func WithPaidBy(account ID) StepOption {
+	return func(body *stepBody) { body.PaidBy = &account }
+}
+
+// IncludeLegs includes the step's legs and their accounts' balances in its result, which requires an extra read on the
+// node. Without it, Legs and Balances are empty. This option may differ between a step and its retry.
 func IncludeLegs() StepOption {
 	return func(body *stepBody) { body.IncludeLegs = true }
 }
@@ -107,6 +113,9 @@ func (t Transactions) Pay(ctx context.Context, id string, items []Item, options 
 
 // Hold reserves the funds for the items until they are captured or voided, or until the timeout has elapsed. The
 // timeout is in whole seconds. With a timeout of 0, the hold never expires.
+//
+// Hold succeeds only if the funds are reserved. A retry fails with [ErrHoldEnded] if the hold has been voided or has
+// expired, and with [ErrAlreadyBooked] if the hold has been captured.
 func (t Transactions) Hold(
 	ctx context.Context, id string, items []Item, timeout time.Duration, options ...StepOption,
 ) (StepResult, error) {

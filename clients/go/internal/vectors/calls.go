@@ -25,6 +25,7 @@ type call struct {
 	TimeoutMs int `json:"timeout_ms"`
 	Gate      int
 	Says      []string
+	NeverSays []string `json:"never_says"`
 	Result    any
 
 	ID, Against jangbu.ID

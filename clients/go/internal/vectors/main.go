@@ -177,7 +177,7 @@ func errorReport(e *jangbu.Error) object {
 		"error":          errorNames[e.Kind],
 		"status":         e.Status,
 		"reason":         e.Reason,
-		"field":          e.Field,
+		"field":          strings.ReplaceAll(e.Field, "ClusterID", "cluster_id"),
 		"retry_after_ms": e.RetryAfter.Milliseconds(),
 		"is_local":       e.IsLocal,
 		"last_common":    e.LastCommon,
