@@ -135,13 +135,18 @@ def earlier_constructor(record: Record) -> list[str]:
     """Returns the constructor that the record had before its added fields, all of which must be objects."""
     fields = [field for field in record.fields if not field.is_added]
     added = ", ".join(f"`{camel_case(field.name)}`" for field in record.fields if field.is_added)
-    arguments = ["null" if field.is_added else camel_case(field.name) for field in record.fields]
+    arguments = [absent_value(field) if field.is_added else camel_case(field.name) for field in record.fields]
     return [
         *javadoc(f"Leaves out {added}."),
         *argument_list(f"public {record.name}(", parameters(fields), ") {"),
         *wrapped(f"this({', '.join(arguments)});", INDENT, INDENT * 3, WIDTH - len(INDENT)),
         "}",
     ]
+
+
+def absent_value(field: Field) -> str:
+    """Returns the Java expression for an absent field, which must be an object."""
+    return "List.of()" if field.type.is_list else "null"
 
 
 def parameters(fields: list[Field]) -> list[str]:

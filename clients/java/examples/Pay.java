@@ -1,40 +1,26 @@
-// Opens two accounts and pays from one to the other:
+// Tops up a wallet and pays for an order, in the ledger "eur" of Jangbu's README. It is safe to run again:
 //
+//     jangbu ledger apply eur.toml
 //     java -cp jangbu.jar examples/Pay.java
-//
-// Its cluster: JANGBU_HTTP_ENDPOINTS, the listen.api of each node, separated by commas.
-// Its credentials: JANGBU_CA, and JANGBU_TOKEN or JANGBU_CERT and JANGBU_KEY, as `jangbu dev env` sets them.
 
-import io.jangbu.Account;
 import io.jangbu.Client;
 import io.jangbu.Item;
 import io.jangbu.Source;
+import io.jangbu.Split;
 import io.jangbu.StepResult;
-import java.math.BigInteger;
-import java.nio.file.Path;
+import io.jangbu.Transactions;
 import java.util.List;
 
 class Pay {
     public static void main(String[] arguments) {
-        String[] nodes = System.getenv("JANGBU_HTTP_ENDPOINTS").split(",");
-        Client.Builder settings = Client.builder(nodes);
-        if (System.getenv("JANGBU_CA") != null) {
-            settings.ca(Path.of(System.getenv("JANGBU_CA")));
-        }
-        if (System.getenv("JANGBU_CERT") != null) {
-            settings.certificate(Path.of(System.getenv("JANGBU_CERT")), Path.of(System.getenv("JANGBU_KEY")));
-        }
-        try (Client client = settings.token(System.getenv("JANGBU_TOKEN")).build()) {
-            BigInteger payer = BigInteger.ONE;
-            BigInteger payee = BigInteger.TWO;
-            client.createAccount(Account.builder(payer).ledger(700).code(1).build());
-            client.createAccount(Account.builder(payee).ledger(700).code(1).build());
+        try (Client client = Client.fromEnv()) {
+            Transactions eur = client.ledger("eur");
+            eur.pay("top-up-1", List.of(Item.of("", 50_00).from(Source.of("bank")).to("wallet:alice")));
 
-            // In an application, this is the order's number. A retry with the same number never moves money twice.
-            String order = "order-" + client.nextId();
-            Item goods = Item.of("goods", 50_000).withCode(1).from(Source.of(payer)).to(payee);
-            StepResult paid = client.transactions(700).pay(order, List.of(goods));
-            System.out.println(order + " " + paid.status() + " " + paid.amounts());
+            Split fee = Split.share("fees", "fee", "10/100");
+            Item meal = Item.of("food", 12_00).from(Source.of("wallet:alice")).to("restaurant:luigi").withSplits(fee);
+            StepResult paid = eur.pay("order:17", List.of(meal));
+            System.out.println(paid.status() + " " + eur.account("wallet:alice").balance());
         }
     }
 }

@@ -6,6 +6,7 @@ import io.jangbu.JangbuException.InvalidRequest;
 import java.math.BigInteger;
 import java.nio.ByteBuffer;
 import java.security.GeneralSecurityException;
+import java.text.Normalizer;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 
@@ -21,8 +22,23 @@ public final class AccountIds {
      *
      * <p>The secret prevents other clients from predicting an id and claiming it first. It must contain at least 16
      * random bytes and must never change.
+     *
+     * <p>The key must be in Unicode form NFC, because two forms of the same text would identify two accounts.
      */
     public static BigInteger accountId(byte[] secret, long ledger, String key) {
+        if (key != null && !Normalizer.isNormalized(key, Normalizer.Form.NFC)) {
+            throw new InvalidRequest("key", "must be in Unicode form NFC: normalize new keys with "
+                    + "Normalizer.normalize(key, Normalizer.Form.NFC). To reach an account that was created with this "
+                    + "key, use AccountIds.uncheckedAccountId");
+        }
+        return uncheckedAccountId(secret, ledger, key);
+    }
+
+    /**
+     * Derives an id like {@link #accountId}, but accepts a key in any Unicode form. Use it only to reach an existing
+     * account whose key isn't in form NFC.
+     */
+    public static BigInteger uncheckedAccountId(byte[] secret, long ledger, String key) {
         if (secret == null || secret.length < SECRET_BYTES_MIN) {
             throw new InvalidRequest("secret", "must be at least " + SECRET_BYTES_MIN + " bytes long");
         }

@@ -1,6 +1,8 @@
 package io.jangbu;
 
+import java.math.BigInteger;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
@@ -63,6 +65,24 @@ public final class AsyncTransactions {
 
     public CompletableFuture<Account> account(String name) {
         return client.start(() -> reads.getNamedAccount(steps.ledger(), name));
+    }
+
+    public CompletableFuture<Statement> statement(String name, Map<String, ?> filter) {
+        return client.start(() -> reads.statement(steps.ledger(), name, filter));
+    }
+
+    public CompletableFuture<Optional<Statement>> statement(BigInteger id, Map<String, ?> filter) {
+        return client.start(() -> reads.statement(steps.ledger(), id, filter));
+    }
+
+    /** Returns the first page of the accounts of a kind. Here, {@code limit} sets the page size. */
+    public CompletableFuture<Page<Account>> accounts(String kind, Map<String, ?> filter) {
+        return client.start(() -> reads.accountsOfKind(steps.ledger(), kind, filter));
+    }
+
+    /** Returns a page of change events within 10 seconds, even if it is empty. Continue from its {@code cursor}. */
+    public CompletableFuture<Events> events(String cursor, Map<String, ?> filter) {
+        return client.start(() -> reads.events(steps.ledger(), cursor, filter));
     }
 
     public CompletableFuture<Created> open(String name) {

@@ -137,6 +137,13 @@ final class Batch {
         }
     }
 
+    /** Records the error of an attempt whose outcome is unknown, which {@code OutcomeUnknown} quotes. */
+    void noteDoubt(JangbuException error) {
+        for (Call<?, ?> call : calls) {
+            call.doubt = error;
+        }
+    }
+
     /** Records that a node belongs to another cluster, for the error of each call that ends without a result. */
     void noteWrongCluster(String message) {
         for (Call<?, ?> call : calls) {

@@ -84,8 +84,11 @@ final class Batcher {
         return !events.isEmpty() && events.size() <= CALL_EVENTS_MAX;
     }
 
-    /** Starts a call, and doesn't block. */
+    /** Starts a call, and doesn't block. Throws if the call is a write, and the client has no cluster id. */
     <T> Call<?, T> submit(Operation<?, T> operation, Duration timeout) {
+        if (operation.request().isWrite() && settings.clusterId() == null) {
+            throw ClusterId.missing();
+        }
         Call<?, T> call = new Call<>(operation, timeout, settings.context().capture());
         enqueue(call);
         return call;

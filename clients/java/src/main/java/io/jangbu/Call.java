@@ -31,6 +31,8 @@ final class Call<R, T> {
     final CompletableFuture<T> outcome = new CompletableFuture<>();
     /** The address and the response of a node of another cluster, if an attempt has met one; else {@code null}. */
     volatile String wrongCluster;
+    /** The error of the latest attempt whose outcome is unknown, or {@code null} if no such attempt has ended. */
+    volatile JangbuException doubt;
 
     // The batcher's lock guards the following fields.
     /** The call's position in the order of arrival. */
@@ -102,7 +104,10 @@ final class Call<R, T> {
     private JangbuException finalError(JangbuException error, boolean mayBeDone) {
         Request<?> request = operation.request();
         if (mayBeDone && request.isWrite()) {
-            return new OutcomeUnknown(request.ids(), request.transactionId(), error, wrongCluster);
+            // A later attempt that did nothing isn't quoted, because the caller could take that for the outcome.
+            // Without such an error, the call has left during its attempt, and `error` says why.
+            JangbuException quoted = doubt != null ? doubt : error;
+            return new OutcomeUnknown(request.ids(), request.transactionId(), quoted);
         }
         boolean isUnserved = error instanceof Unavailable || error instanceof Overloaded;
         if (wrongCluster != null && isUnserved) {

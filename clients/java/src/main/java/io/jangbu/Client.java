@@ -39,10 +39,11 @@ public final class Client implements AutoCloseable {
 
     /**
      * Returns a builder. {@code nodes} lists each node's {@code listen.api} address as host:port. The first node is
-     * preferred. An address of the form {@code http://host:port} is used without TLS.
+     * preferred. An address of the form {@code http://host:port} is used without TLS. The only environment variable
+     * that this builder reads is {@code JANGBU_CLUSTER_ID}.
      */
     public static Builder builder(String... nodes) {
-        return new Builder(List.of(nodes));
+        return new Builder(List.of(nodes), System.getenv());
     }
 
     /** Returns a client with the settings of {@link #builderFromEnv}. */
@@ -69,19 +70,23 @@ public final class Client implements AutoCloseable {
         if (nodes.isEmpty()) {
             throw new InvalidRequest("nodes", "is empty: set JANGBU_HTTP_ENDPOINTS");
         }
-        Function<String, Optional<String>> text =
-                name -> Optional.ofNullable(environment.get(name)).filter(value -> !value.isEmpty());
-        Function<String, Path> file = name -> text.apply(name).map(Path::of).orElse(null);
-        return new Builder(nodes)
-                .clusterId(text.apply("JANGBU_CLUSTER_ID").orElse(null))
+        Function<String, Path> file = name -> CredentialFiles.pathOf(name, variable(environment, name));
+        return new Builder(nodes, environment)
                 .ca(file.apply("JANGBU_CA"))
                 .certificate(file.apply("JANGBU_CERT"), file.apply("JANGBU_KEY"))
-                .token(text.apply("JANGBU_TOKEN").orElse(null))
+                .token(variable(environment, "JANGBU_TOKEN"))
                 .tokenFile(file.apply("JANGBU_TOKEN_FILE"));
+    }
+
+    /** Returns the value of an environment variable, or {@code null} if the variable is unset or empty. */
+    private static String variable(Map<String, String> environment, String name) {
+        String value = environment.get(name);
+        return value == null || value.isEmpty() ? null : value;
     }
 
     public static final class Builder {
         private final List<String> nodes;
+        private final String defaultClusterId;
         private List<String> readEndpoints = List.of();
         private String token;
         private Path tokenFile;
@@ -101,8 +106,9 @@ public final class Client implements AutoCloseable {
         private Attempt.Hook onAttempt;
         private CallerContext<?> context = CallerContext.NONE;
 
-        private Builder(List<String> nodes) {
+        private Builder(List<String> nodes, Map<String, String> environment) {
             this.nodes = nodes;
+            defaultClusterId = variable(environment, "JANGBU_CLUSTER_ID");
         }
 
         /**
@@ -158,13 +164,11 @@ public final class Client implements AutoCloseable {
         }
 
         /**
-         * Sets the cluster that the client is allowed to use. Defaults to the cluster of the first node that responds.
+         * Sets the cluster that the client is allowed to use. Defaults to the variable {@code JANGBU_CLUSTER_ID}.
+         * Without an id, every write throws {@link InvalidRequest}.
          */
         public Builder clusterId(String clusterId) {
-            if (clusterId != null && !ClusterId.isValid(clusterId)) {
-                throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
-            }
-            this.clusterId = clusterId;
+            this.clusterId = ClusterId.checked(clusterId);
             return this;
         }
 
@@ -271,14 +275,14 @@ public final class Client implements AutoCloseable {
                 checkReadToken(ownToken.current(), replicaToken.current());
             }
             TlsSource tls = new TlsSource(ca, certificate, key);
-            ClusterId cluster = new ClusterId(clusterId);
-            ReadEndpoints replicas = new ReadEndpoints(readEndpoints, cluster,
+            String cluster = clusterId != null ? clusterId : ClusterId.checked(defaultClusterId);
+            ReadEndpoints replicas = new ReadEndpoints(readEndpoints,
                     address -> new Node(Role.READ_REPLICA, address, tls, attemptTimeout, replicaToken, cluster));
             List<Node> voters = nodes.stream()
                     .map(address -> new Node(Role.VOTER, address, tls, attemptTimeout, ownToken, cluster))
                     .toList();
             Settings settings = new Settings(
-                    attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax, onAttempt, context);
+                    cluster, attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax, onAttempt, context);
             return new Client(new Batcher(voters, replicas, settings), new IdGenerator(), timeout);
         }
     }
@@ -442,6 +446,11 @@ public final class Client implements AutoCloseable {
      *     ledger
      */
     public Iterable<Events> events(String cursor, Map<String, ?> filter) {
+        return follow(cursor, position -> batcher.reads.events(position, filter));
+    }
+
+    /** Returns the pages of change events after {@code cursor}. {@code poll} makes the long poll for a position. */
+    Iterable<Events> follow(String cursor, Function<String, Operation<?, Events>> poll) {
         return () -> new Iterator<>() {
             private String position = cursor;
 
@@ -452,14 +461,14 @@ public final class Client implements AutoCloseable {
 
             @Override
             public Events next() {
-                Events page = call(batcher.reads.events(position, filter));
+                Events page = call(poll.apply(position));
                 position = page.cursor();
                 return page;
             }
         };
     }
 
-    private <R> Stream<R> stream(Operation<?, Page<R>> first, Map<String, ?> filter) {
+    <R> Stream<R> stream(Operation<?, Page<R>> first, Map<String, ?> filter) {
         Stream<Page<R>> pages = Stream.iterate(call(first), Objects::nonNull, this::pageAfter);
         Stream<R> records = pages.flatMap(page -> page.records().stream());
         if (filter.get("limit") instanceof Number limit) {

@@ -1,34 +1,29 @@
 package io.jangbu;
 
-import java.util.concurrent.atomic.AtomicReference;
+import io.jangbu.JangbuException.InvalidRequest;
 
-/**
- * The id of the one cluster that a client uses. Each request names it, and a node of another cluster does nothing. It
- * is set once: by the application, or else by the first node that reports one. Thread-safe.
- */
+/** The checks of a cluster's id. Each write names its cluster, so that a node of another cluster does nothing. */
 final class ClusterId {
-    /** What a request names until the client knows its cluster. Every node refuses it, and reports its cluster's id. */
-    static final String UNKNOWN = "unknown";
-
-    private final AtomicReference<String> id = new AtomicReference<>();
-
-    /** {@code setting} is {@code null} if the application has chosen no cluster. */
-    ClusterId(String setting) {
-        id.set(setting);
-    }
+    private ClusterId() {}
 
     static boolean isValid(String text) {
         return text != null && text.matches("[0-9a-f]{32}");
     }
 
-    /** Returns the id, or {@link #UNKNOWN}. */
-    String get() {
-        String known = id.get();
-        return known == null ? UNKNOWN : known;
+    /** Returns the setting, which may be {@code null}, or throws if it is malformed. */
+    static String checked(String setting) {
+        if (setting != null && !isValid(setting)) {
+            throw new InvalidRequest(
+                    "clusterId", "must be 32 lowercase hexadecimal digits (the default is JANGBU_CLUSTER_ID)");
+        }
+        return setting;
     }
 
-    /** Sets the id, unless it is set. */
-    void learn(String reported) {
-        id.compareAndSet(null, reported);
+    /** Returns the error for a write by a client that has no cluster id. */
+    static InvalidRequest missing() {
+        return new InvalidRequest("clusterId",
+                "is required for writes: set JANGBU_CLUSTER_ID, or pass the id in the client's settings. "
+                        + "`jangbu cluster status` prints the id, and "
+                        + "`jangbu dev env` sets it for a development cluster");
     }
 }

@@ -30,14 +30,6 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
-    /** Returns the error's detail, and after it {@code addition} unless that is {@code null} or a part of it. */
-    private static String detailWith(JangbuException error, String addition) {
-        if (addition == null || error.detail.contains(addition)) {
-            return error.detail;
-        }
-        return error.detail + "; " + addition;
-    }
-
     /** Names the step at {@code index} for a message, or without an index the whole call. */
     private static String described(List<StepResult> results, OptionalInt index) {
         StepResult result = results.get(index.orElse(0));
@@ -302,17 +294,31 @@ public abstract sealed class JangbuException extends RuntimeException implements
     }
 
     /**
-     * An earlier call already booked this step with different arguments. This is not a subclass of {@link Refused},
-     * because reporting it as a failure could cause the customer to pay twice. Use {@link Transactions#get} to find out
-     * what was paid: the result may belong to a hold that was captured for a smaller amount.
+     * An earlier call already booked this step with different arguments, or a repeated hold has already been captured.
+     * This is not a subclass of {@link Refused}, because reporting it as a failure could cause the customer to pay
+     * twice. Use {@link Transactions#get} to find out what was paid: the result may belong to a hold that was captured
+     * for a smaller amount.
      */
     public static final class AlreadyBooked extends JangbuException {
         private final transient List<StepResult> stepResults;
 
         AlreadyBooked(List<StepResult> results) {
-            super("already booked with a different body: " + described(results, OptionalInt.empty())
-                    + "; don't book it again under a new id", null);
+            super(message(results), null);
             stepResults = results;
+        }
+
+        private static String message(List<StepResult> results) {
+            StepResult first = results.get(0);
+            String step = described(results, OptionalInt.empty());
+            // Only a captured hold raises this error although its body is the same.
+            if (first.status().equals(Status.CREATED) || first.status().equals(Status.EXISTS)) {
+                return "already captured: " + step + "; the transaction has been paid, and this call reserved nothing";
+            }
+            String advice = "don't book it again under a new id";
+            if (results.size() == 1 && first.step().equals("capture")) {
+                advice = "a tip or an extra charge needs its own transaction";
+            }
+            return "already booked with a different body: " + step + "; " + advice;
         }
 
         /** Returns what the earlier call booked for the single step, or for the first step of a group. */
@@ -384,10 +390,10 @@ public abstract sealed class JangbuException extends RuntimeException implements
         private final List<BigInteger> ids;
         private final String transactionId;
 
-        /** {@code wrongCluster} is what a node of another cluster has responded, or {@code null}. */
-        OutcomeUnknown(List<BigInteger> ids, String transactionId, JangbuException last, String wrongCluster) {
+        /** {@code doubt} is the error of the attempt whose outcome is unknown. */
+        OutcomeUnknown(List<BigInteger> ids, String transactionId, JangbuException doubt) {
             super("the outcome is unknown (%s): retry the call with the same id, never with a new one"
-                    .formatted(JangbuException.detailWith(last, wrongCluster)), last.getCause());
+                    .formatted(doubt.detail), doubt.getCause());
             this.ids = ids;
             this.transactionId = transactionId;
         }

@@ -33,7 +33,12 @@ record LedgerKey(long number, String name) {
         return path() + "/accounts/" + Records.checkDeclaredName("name", accountName);
     }
 
-    private String path() {
-        return "/v1/ledgers/" + (name != null ? name : Long.toString(number));
+    /** Returns the ledger's name or number. */
+    String inUrl() {
+        return name != null ? name : Long.toString(number);
+    }
+
+    String path() {
+        return "/v1/ledgers/" + inUrl();
     }
 }

@@ -44,13 +44,14 @@ final class Node {
     private final Connections connections;
     private final TlsSource tls;
     private final TokenSource token;
-    private final ClusterId clusterId;
+    /** The cluster that each request names, or {@code null} if the client has none. */
+    private final String clusterId;
     /** The longest wait for a connection. It is shorter than an attempt, so that some time is left for the response. */
     private final double connectLimitMs;
     /** Other nodes are preferred until this time of {@link Threads#now}. It is 0 while the node works. */
     volatile double avoidedUntil;
 
-    Node(Role role, String address, TlsSource tls, Duration attemptTimeout, TokenSource token, ClusterId clusterId) {
+    Node(Role role, String address, TlsSource tls, Duration attemptTimeout, TokenSource token, String clusterId) {
         this.role = role;
         uri = parse(role == Role.VOTER ? "nodes" : "readEndpoints", address);
         this.tls = tls;
@@ -87,8 +88,8 @@ final class Node {
     }
 
     /**
-     * Sends the batch: again with a newly learned cluster id or a new credential. {@code request} gives the method
-     * and the path. Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes.
+     * Sends the batch: again if there is a new credential. {@code request} gives the method and the path.
+     * Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes.
      * A silence of less than {@code fairLimit} milliseconds says nothing about the connections.
      */
     List<?> attempt(Request<?> request, Batch batch, double limit, double fairLimit, CompletableFuture<?> abandoned)
@@ -97,12 +98,11 @@ final class Node {
         double endsAt = startedAt + limit;
         double overdueAt = Threads.now() + request.poll().toMillis() + fairLimit;
         while (true) {
-            String sentClusterId = clusterId.get();
             String sentToken = token.current();
             Pool pool = connections.acquire();
             Observation observed = batch.observe(uri, request);
             try {
-                return exchange(pool.http, request, batch, sentClusterId, sentToken, observed, endsAt, abandoned);
+                return exchange(pool.http, request, batch, sentToken, observed, endsAt, abandoned);
             } catch (Failed failed) {
                 // The error's own message would claim that nothing was done.
                 observed.end(0, new IOException(failed.error.detail, failed.error.getCause()));
@@ -124,17 +124,10 @@ final class Node {
                 throw failed;
             } catch (WrongCluster refused) {
                 batch.unseal();
-                if (role == Role.READ_REPLICA) {
-                    throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
-                }
-                clusterId.learn(refused.clusterId);
-                // This holds at most once, because the id is known from now on.
-                boolean isLearned =
-                        sentClusterId.equals(ClusterId.UNKNOWN) && refused.clusterId.equals(clusterId.get());
-                if (!isLearned) {
+                if (role == Role.VOTER) {
                     batch.noteWrongCluster(uri.getAuthority() + ": " + refused.getMessage());
-                    throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
                 }
+                throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
             } catch (RuntimeException | Error unexpected) {
                 observed.end(0, unexpected);
                 throw unexpected;
@@ -144,9 +137,9 @@ final class Node {
         }
     }
 
-    /** Sends the batch once, and names the cluster {@code sentClusterId}. */
+    /** Sends the batch once. */
     private List<?> exchange(
-            HttpClient http, Request<?> request, Batch batch, String sentClusterId, String sentToken,
+            HttpClient http, Request<?> request, Batch batch, String sentToken,
             Observation observed, double endsAt, CompletableFuture<?> abandoned) throws Failed, WrongCluster {
         URI reachable = chooseAddress(endsAt);
         double limit = endsAt - Threads.now();
@@ -156,8 +149,10 @@ final class Node {
                 .method(request.method(), body)
                 .header("Accept", "application/json")
                 .header("Content-Type", "application/json")
-                .header("jangbu-cluster-id", sentClusterId)
                 .header("jangbu-request-id", requestId);
+        if (clusterId != null) {
+            builder.header("jangbu-cluster-id", clusterId);
+        }
         if (sentToken != null) {
             builder.header("Authorization", "Bearer " + sentToken);
         }
@@ -331,9 +326,8 @@ final class Node {
             return new Failed(why, new Overloaded(Duration.ofMillis(delay.longValue()), message, false));
         }
         if (reason.equals(Reason.WRONG_CLUSTER)) {
-            String reported = (String) problem.get("cluster_id");
-            check(ClusterId.isValid(reported), "not a cluster id");
-            throw new WrongCluster(reported, message);
+            check(ClusterId.isValid((String) problem.get("cluster_id")), "not a cluster id");
+            throw new WrongCluster(message);
         }
         if (reason.equals(Reason.HISTORY_CHANGED)) {
             return new Failed(Why.CALLER, new HistoryChanged((String) problem.get("last_common"), message));
@@ -356,12 +350,8 @@ final class Node {
 
     /** A node has done nothing, because the request didn't name the node's cluster. The message is the node's. */
     private static final class WrongCluster extends Exception {
-        /** The id of the node's cluster. */
-        final String clusterId;
-
-        WrongCluster(String clusterId, String detail) {
+        WrongCluster(String detail) {
             super(detail, null, false, false);
-            this.clusterId = clusterId;
         }
     }
 }

@@ -30,10 +30,8 @@ final class ReadEndpoints {
 
     private final List<Node> nodes = new ArrayList<>();
     private final AtomicInteger turn = new AtomicInteger();
-    private final ClusterId clusterId;
 
-    ReadEndpoints(List<String> addresses, ClusterId clusterId, Function<String, Node> nodeOf) {
-        this.clusterId = clusterId;
+    ReadEndpoints(List<String> addresses, Function<String, Node> nodeOf) {
         for (int round = 0; round < NODES_PER_ADDRESS; round++) {
             addresses.stream().map(nodeOf).forEach(nodes::add);
         }
@@ -45,8 +43,7 @@ final class ReadEndpoints {
 
     /** Makes at most one short attempt, and blocks meanwhile. Returns {@code null} if the voters must be asked. */
     List<?> tryRead(Request<?> request, Batch batch, double endsAt, CompletableFuture<?> abandoned) {
-        // Only a voter may tell the client its cluster.
-        if (nodes.isEmpty() || request.isWrite() || request.isLongPoll() || clusterId.get().equals(ClusterId.UNKNOWN)) {
+        if (nodes.isEmpty() || request.isWrite() || request.isLongPoll()) {
             return null;
         }
         Node node = nodes.get(Math.floorMod(turn.getAndIncrement(), nodes.size()));

@@ -37,6 +37,9 @@ record Reads(String consistency) {
             "side", "control", "open", "posted_only", "code", "user_data_128", "user_data_64", "user_data_32", "since",
             "until", "limit", "reversed");
     private static final List<String> EVENT_FILTERS = List.of("after", "ledger");
+    private static final List<String> LEDGER_EVENT_FILTERS = List.of("after");
+    private static final List<String> LINE_FILTERS = List.of("since", "until", "limit");
+    private static final List<String> KIND_FILTERS = List.of("min_balance", "max_balance", "since", "limit");
 
     Operation<Account, Optional<Account>> getAccount(BigInteger id) {
         Request<List<Account>> request = record("account", Account.class, id);
@@ -50,6 +53,37 @@ record Reads(String consistency) {
             check(isOwn, "the record belongs to a different request");
             return found;
         });
+    }
+
+    /** Reads a page of the statement of a named account, which is empty if the account hasn't been opened. */
+    Operation<?, Statement> statement(LedgerKey ledger, String name, Map<String, ?> filter) {
+        checkNames(filter, LINE_FILTERS);
+        return get(url(ledger.accountPath(name) + "/statement", filter), Duration.ZERO, Reads::checkedStatement);
+    }
+
+    Operation<Statement, Optional<Statement>> statement(LedgerKey ledger, BigInteger id, Map<String, ?> filter) {
+        checkNames(filter, LINE_FILTERS);
+        String path = ledger.path() + "/accounts/" + Records.checkId("id", id) + "/statement";
+        Request<List<Statement>> request = getIfPresent(url(path, filter), Reads::checkedStatement);
+        return new Operation<>(request, Reads::first, null);
+    }
+
+    private static Statement checkedStatement(Map<String, Object> json) {
+        check(json.get("lines") != null, "the lines are missing");
+        return Records.fromJson(Statement.class, json);
+    }
+
+    Operation<?, Page<Account>> accountsOfKind(LedgerKey ledger, String kind, Map<String, ?> filter) {
+        checkNames(filter, KIND_FILTERS);
+        Map<String, Object> query = new LinkedHashMap<>();
+        query.put("kind", Records.checkDeclaredName("kind", kind));
+        query.putAll(filter);
+        String path = ledger.path() + "/accounts";
+        // The link to the next page may have the ledger's number instead of its name.
+        Predicate<String> isOwnLink =
+                next -> next.startsWith(path + "?") || next.matches("/v1/ledgers/\\d+/accounts\\?.*");
+        Predicate<Account> belongs = each -> ledger.is(each.ledger(), each.ledgerName());
+        return page(isOwnLink, url(path, query), "accounts", Account.class, belongs);
     }
 
     Operation<?, List<Declaration>> listLedgers() {
@@ -149,6 +183,14 @@ record Reads(String consistency) {
         return list("/v1/transfers", "transfers", Transfer.class, filter, each -> true);
     }
 
+    /** Returns the long poll for the change events of one ledger after {@code cursor}. */
+    Operation<?, Events> events(LedgerKey ledger, String cursor, Map<String, ?> filter) {
+        checkNames(filter, LEDGER_EVENT_FILTERS);
+        Map<String, Object> query = new LinkedHashMap<>(filter);
+        query.put("ledger", ledger.inUrl());
+        return events(cursor, query);
+    }
+
     /** Returns the long poll for the change events after {@code cursor}. */
     Operation<?, Events> events(String cursor, Map<String, ?> filter) {
         if (!isCursor(cursor)) {
@@ -217,6 +259,11 @@ record Reads(String consistency) {
      */
     private <R extends Record> Operation<?, Page<R>> list(
             String path, String name, Class<R> type, Map<String, ?> filter, Predicate<R> belongs) {
+        return page(next -> next.startsWith(path + "?"), url(path, filter), name, type, belongs);
+    }
+
+    /** Checks a filter, and returns the path with the filter and the consistency as its query. */
+    private String url(String path, Map<String, ?> filter) {
         Map<String, Object> query = new LinkedHashMap<>(filter);
         if (filter.containsKey("reference")) {
             Records.checkText("reference", filter.get("reference"));
@@ -229,20 +276,20 @@ record Reads(String consistency) {
             query.put("limit", Records.COUNT_MAX);
         }
         query.put("read", consistency);
-        String url = query.entrySet().stream()
+        return query.entrySet().stream()
                 .map(entry -> encoded(entry.getKey()) + "=" + encoded(entry.getValue()))
                 .collect(Collectors.joining("&", path + "?", ""));
-        return page(path, url, name, type, belongs);
     }
 
+    /** {@code isOwnLink} tells whether a link to the next page stays within the list. */
     private static <R extends Record> Operation<?, Page<R>> page(
-            String path, String url, String name, Class<R> type, Predicate<R> belongs) {
+            Predicate<String> isOwnLink, String url, String name, Class<R> type, Predicate<R> belongs) {
         return get(url, Duration.ZERO, json -> {
             String next = (String) json.get("next");
-            check(next == null || next.startsWith(path + "?"), "the next page belongs to a different list");
+            check(next == null || isOwnLink.test(next), "the next page belongs to a different list");
             List<R> records = Records.listFromJson(type, json.get(name));
             check(records.stream().allMatch(belongs), "the records belong to a different list");
-            Operation<?, Page<R>> nextPage = next == null ? null : page(path, next, name, type, belongs);
+            Operation<?, Page<R>> nextPage = next == null ? null : page(isOwnLink, next, name, type, belongs);
             return new Page<>(records, nextPage);
         });
     }

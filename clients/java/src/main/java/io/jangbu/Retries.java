@@ -115,6 +115,9 @@ final class Retries {
                     attempts++;
                 }
                 inDoubt |= failed.inDoubt();
+                if (failed.inDoubt()) {
+                    batch.noteDoubt(failed.error);
+                }
 
                 boolean hadFairTime = limit >= fairLimit;
                 chooseNodeAndPause(failed, hadFairTime);

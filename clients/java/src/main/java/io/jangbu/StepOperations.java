@@ -44,7 +44,7 @@ final class StepOperations {
         Request<List<StepResult>> request =
                 new Request<>("PUT", step.path, Json.write(step.body), List.of(), json -> results(List.of(json), sent));
         Part part = partOf(List.of(step), sent, Json.write(step.toElement()));
-        return new Operation<>(request, results -> outcome(results).get(0), part, step.isUrgent());
+        return new Operation<>(request, StepOperations::loneOutcome, part, step.isUrgent());
     }
 
     /** Returns the operation that sends the steps as one group. */
@@ -151,6 +151,16 @@ final class StepOperations {
         }
         int index = indexAtFault(results).orElse(0);
         return index >= 0 && index < results.size();
+    }
+
+    /** Returns the result of a step that isn't in a group if the caller can proceed as planned, or else throws. */
+    private static StepResult loneOutcome(List<StepResult> results) {
+        StepResult result = outcome(results).get(0);
+        // A captured hold reserves nothing, so a caller that proceeded would deliver again without being paid again.
+        if (result.step().equals("hold") && "posted".equals(result.state())) {
+            throw new AlreadyBooked(results);
+        }
+        return result;
     }
 
     /** Returns the results of a lone step or a group if the caller can proceed as planned, and otherwise throws. */

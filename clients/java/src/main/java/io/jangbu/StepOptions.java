@@ -1,6 +1,7 @@
 package io.jangbu;
 
 import io.jangbu.JangbuException.InvalidRequest;
+import java.math.BigInteger;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -27,8 +28,8 @@ public final class StepOptions {
     }
 
     /**
-     * Includes the step's legs in its result, which requires an extra read on the node. This option may differ between
-     * a step and its retry.
+     * Includes the step's legs and their accounts' balances in its result, which requires an extra read on the node.
+     * This option may differ between a step and its retry.
      */
     public StepOptions includeLegs() {
         return set("include_legs", true);
@@ -52,6 +53,20 @@ public final class StepOptions {
 
     public StepOptions conditions(Condition... conditions) {
         return conditions(Arrays.asList(conditions));
+    }
+
+    /**
+     * Makes the account with this name pay for a refund. The account pays the refunded amount to each item's {@code
+     * to}, which repays the sources, and the splits return nothing. To keep a fee at the expense of {@code to}, pass
+     * that account itself. Only a refund can have this option.
+     */
+    public StepOptions paidBy(String account) {
+        return set("paid_by", Records.checkDeclaredName("paid_by", account));
+    }
+
+    /** Makes the account with this id pay for a refund, as {@link #paidBy(String)} does for a name. */
+    public StepOptions paidBy(BigInteger accountId) {
+        return set("paid_by", Records.decimal("paid_by", accountId));
     }
 
     /** Sets the past time at which a payment, a capture or a refund is effective for reporting. */

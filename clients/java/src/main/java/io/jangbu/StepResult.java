@@ -51,7 +51,7 @@ public record StepResult(
             List<ItemAmount> items,
             List<Transfer> legs,
             StepRefusal refusal) {
-        this(ledger, transactionId, step, refundId, status, booked, state, items, legs, refusal, null);
+        this(ledger, transactionId, step, refundId, status, booked, state, items, legs, refusal, List.of());
     }
 
     /**

@@ -42,21 +42,25 @@ public final class Steps {
     }
 
     public Step pay(String transactionId, List<Item> items) {
+        checkUnset("paid_by", "a payment");
         return new Step(new Key(ledger, transactionId, "pay", null), "", bodyWith(items), items);
     }
 
     public Step hold(String transactionId, List<Item> items, long timeout) {
         checkUnset("effective_at", "a hold");
+        checkUnset("paid_by", "a hold");
         Map<String, Object> body = bodyWith(items);
         body.put("hold", timeout == 0 ? Map.of() : Map.of("timeout", Records.checkNumber("timeout", timeout, 32)));
         return new Step(new Key(ledger, transactionId, "hold", null), "", body, items);
     }
 
     public Step capture(String transactionId, List<Item> items) {
+        checkUnset("paid_by", "a capture");
         return new Step(new Key(ledger, transactionId, "capture", null), "/capture", bodyWith(items), items);
     }
 
     public Step captureAll(String transactionId) {
+        checkUnset("paid_by", "a capture");
         return new Step(new Key(ledger, transactionId, "capture", null), "/capture", bodyWithAll(), List.of());
     }
 
@@ -64,6 +68,7 @@ public final class Steps {
     public Step voidHold(String transactionId) {
         checkUnset("effective_at", "a void");
         checkUnset("conditions", "a void");
+        checkUnset("paid_by", "a void");
         return new Step(new Key(ledger, transactionId, "void", null), "/void", details, List.of());
     }
 

@@ -1,9 +1,9 @@
 package io.jangbu;
 
 import io.jangbu.JangbuException.InvalidRequest;
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
-import java.io.InputStream;
-import java.nio.file.Files;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyFactory;
@@ -11,6 +11,7 @@ import java.security.KeyStore;
 import java.security.PrivateKey;
 import java.security.Signature;
 import java.security.cert.Certificate;
+import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
 import java.security.spec.InvalidKeySpecException;
 import java.security.spec.PKCS8EncodedKeySpec;
@@ -59,7 +60,7 @@ final class Tls {
         Certificate[] chain = certificates("certificate", certificate).toArray(Certificate[]::new);
         PrivateKey privateKey = privateKey(key);
         if (!isPair(chain[0], privateKey)) {
-            throw new InvalidRequest("key", key + " is not the private key for " + certificate);
+            throw new InvalidRequest("key", "the file doesn't contain the private key for the certificate");
         }
         store.setKeyEntry("client", privateKey, NO_PASSWORD, chain);
         KeyManagerFactory factory = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
@@ -90,19 +91,23 @@ final class Tls {
         return store;
     }
 
-    private static Collection<? extends Certificate> certificates(String field, Path file)
-            throws GeneralSecurityException, IOException {
-        try (InputStream pem = Files.newInputStream(file)) {
-            Collection<? extends Certificate> found = CertificateFactory.getInstance("X.509").generateCertificates(pem);
-            if (found.isEmpty()) {
-                throw new InvalidRequest(field, file + " doesn't contain a certificate");
-            }
-            return found;
+    private static Collection<? extends Certificate> certificates(String field, Path file) {
+        ByteArrayInputStream pem = new ByteArrayInputStream(CredentialFiles.read(field, file));
+        Collection<? extends Certificate> found;
+        try {
+            found = CertificateFactory.getInstance("X.509").generateCertificates(pem);
+        } catch (CertificateException malformed) {
+            throw new InvalidRequest(field, "the file doesn't contain a valid PEM certificate");
         }
+        if (found.isEmpty()) {
+            throw new InvalidRequest(field, "the file doesn't contain a certificate");
+        }
+        return found;
     }
 
-    private static PrivateKey privateKey(Path file) throws GeneralSecurityException, IOException {
-        String[] parts = Files.readString(file).split("-----(BEGIN|END) PRIVATE KEY-----");
+    private static PrivateKey privateKey(Path file) throws GeneralSecurityException {
+        String pem = new String(CredentialFiles.read("key", file), StandardCharsets.UTF_8);
+        String[] parts = pem.split("-----(BEGIN|END) PRIVATE KEY-----");
         if (parts.length > 1) {
             PKCS8EncodedKeySpec encoded = new PKCS8EncodedKeySpec(Base64.getMimeDecoder().decode(parts[1]));
             for (String algorithm : new String[] {"EC", "RSA", "Ed25519"}) {
@@ -114,6 +119,6 @@ final class Tls {
             }
         }
         throw new InvalidRequest(
-                "key", file + " doesn't contain a PKCS#8 key: convert it with openssl pkcs8 -topk8 -nodes");
+                "key", "the file doesn't contain a PKCS#8 key: convert it with openssl pkcs8 -topk8 -nodes");
     }
 }

@@ -1,7 +1,7 @@
 package io.jangbu;
 
 import io.jangbu.JangbuException.InvalidRequest;
-import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
@@ -48,16 +48,12 @@ final class TokenSource {
     private String read() {
         // Reading a pipe could block for ever.
         if (!Files.isRegularFile(file)) {
-            throw new InvalidRequest(setting, file + " is missing, or is not a regular file");
+            throw new InvalidRequest(setting, "the file is missing, or is not a regular file");
         }
-        String text;
-        try {
-            text = Files.readString(file).replaceFirst("^\uFEFF", "").strip();
-        } catch (IOException error) {
-            throw new InvalidRequest(setting, "failed to read the file: " + error);
-        }
+        String content = new String(CredentialFiles.read(setting, file), StandardCharsets.UTF_8);
+        String text = content.replaceFirst("^\uFEFF", "").strip();
         if (!text.matches("[!-~]+")) {
-            throw new InvalidRequest(setting, file + " doesn't contain a token");
+            throw new InvalidRequest(setting, "the file doesn't contain a token");
         }
         return text;
     }

@@ -1,7 +1,10 @@
 package io.jangbu;
 
+import java.math.BigInteger;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.stream.Stream;
 
 /**
  * A handle for the transactions in one ledger, and for its named accounts. {@link Client#ledger(String)} and
@@ -33,8 +36,10 @@ public final class Transactions {
 
     /**
      * Reserves the funds for the items until the hold is captured or voided, or for {@code timeout} seconds. With a
-     * timeout of 0, the hold never expires. Throws {@link JangbuException.HoldEnded} if the transaction has been voided
-     * or has expired.
+     * timeout of 0, the hold never expires.
+     *
+     * <p>The call succeeds only if the funds are reserved. It throws {@link JangbuException.HoldEnded} if the
+     * transaction has been voided or has expired, and {@link JangbuException.AlreadyBooked} if it has been captured.
      */
     public StepResult hold(String transactionId, List<Item> items, long timeout) {
         return client.call(StepOperations.alone(steps.hold(transactionId, items, timeout)));
@@ -58,7 +63,7 @@ public final class Transactions {
     /**
      * Refunds a payment or capture, in full or in part. The refund id must be unique within the transaction. Each item
      * has only a name and an amount. A retry must list the items in the same order. Items with an amount of 0 are
-     * skipped, but a refund that wouldn't move any money is refused.
+     * skipped, but a refund that wouldn't move any money is refused. See also {@link StepOptions#paidBy(String)}.
      */
     public StepResult refund(String transactionId, String refundId, List<Item> items) {
         return client.call(StepOperations.alone(steps.refund(transactionId, refundId, items)));
@@ -97,6 +102,39 @@ public final class Transactions {
      */
     public Account account(String name) {
         return client.call(reads.getNamedAccount(steps.ledger(), name));
+    }
+
+    /**
+     * Returns one page of a named account's statement, newest first, with one line for each step or single transfer.
+     * An account that hasn't been opened has an empty statement.
+     *
+     * <p>The filters are {@code since} and {@code until} (an {@code Instant}, or nanoseconds since 1970), and
+     * {@code limit} (up to 1,000 lines, and 100 by default). To read the next page, pass the page's {@code nextUntil}
+     * as {@code until}. It is 0 on the last page.
+     */
+    public Statement statement(String name, Map<String, ?> filter) {
+        return client.call(reads.statement(steps.ledger(), name, filter));
+    }
+
+    /** Returns one page of the statement of the account with an id, or an empty result if there is no such account. */
+    public Optional<Statement> statement(BigInteger id, Map<String, ?> filter) {
+        return client.call(reads.statement(steps.ledger(), id, filter));
+    }
+
+    /**
+     * Returns the accounts of a declared kind, such as {@code "restaurant"}, in the order in which they were opened.
+     * The list isn't a snapshot: each account is read at some moment while the stream is consumed.
+     *
+     * <p>The filters are {@code min_balance} and {@code max_balance} (signed and inclusive), {@code since} and
+     * {@code limit}.
+     */
+    public Stream<Account> accounts(String kind, Map<String, ?> filter) {
+        return client.stream(reads.accountsOfKind(steps.ledger(), kind, filter), filter);
+    }
+
+    /** Returns the change events of this ledger, like {@link Client#events}. The only filter is {@code after}. */
+    public Iterable<Events> events(String cursor, Map<String, ?> filter) {
+        return client.follow(cursor, position -> reads.events(steps.ledger(), position, filter));
     }
 
     /**

@@ -137,6 +137,7 @@ final class AddressesTest {
 
     private void pay(String name, int timeoutSeconds) {
         Client.Builder builder = Client.builder(name + ":" + port)
+                .clusterId("a1".repeat(16))
                 .ca(certificate)
                 .timeout(Duration.ofSeconds(timeoutSeconds))
                 .attemptTimeout(Duration.ofMinutes(1))

@@ -12,6 +12,7 @@ import java.math.BigInteger;
 import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -49,7 +50,7 @@ final class ClientTest {
     private ClientTest() throws IOException {
         node.createContext("/", requests::add);
         node.start();
-        client = Client.builder("http://127.0.0.1:" + node.getAddress().getPort())
+        client = pinnedBuilder("http://127.0.0.1:" + node.getAddress().getPort())
                 .connectionsMax(1)
                 .timeout(Duration.ofMinutes(1))
                 .attemptTimeout(Duration.ofMinutes(1))
@@ -185,7 +186,7 @@ final class ClientTest {
 
     public void pausingCallsCountTowardsTheQueue() throws Exception {
         String address = "http://127.0.0.1:" + node.getAddress().getPort();
-        try (Client small = Client.builder(address).queueMax(0).timeout(Duration.ofMinutes(1)).build()) {
+        try (Client small = pinnedBuilder(address).queueMax(0).timeout(Duration.ofMinutes(1)).build()) {
             CompletableFuture<Created> pausing = small.async().createTransfer(payment(1).build());
             overload(expect(1), 20_000);
             AsyncClient hasty = small.async().withTimeout(Duration.ofMillis(50));
@@ -199,7 +200,7 @@ final class ClientTest {
 
     public void callsSentAgainSinglyTakeHalfOfTheConnectionsAlsoWhenTheyRetry() throws Exception {
         String address = "http://127.0.0.1:" + node.getAddress().getPort();
-        try (Client two = Client.builder(address).connectionsMax(2).batchesMax(1).build()) {
+        try (Client two = pinnedBuilder(address).connectionsMax(2).batchesMax(1).build()) {
             for (int id = 1; id <= 4; id++) {
                 two.async().createTransfer(payment(id).build());
             }
@@ -241,7 +242,7 @@ final class ClientTest {
     public void aWriteThatTheJdkResendsToADeadNodeIsUnknown() throws Exception {
         ServerSocket dying = new ServerSocket(0, 1, node.getAddress().getAddress());
         dying.setSoTimeout((int) PATIENCE_SECONDS * 1_000);
-        try (Client other = Client.builder("http://127.0.0.1:" + dying.getLocalPort()).build()) {
+        try (Client other = pinnedBuilder("http://127.0.0.1:" + dying.getLocalPort()).build()) {
             CompletableFuture<Created> paid =
                     other.async().withTimeout(Duration.ofSeconds(2)).createTransfer(payment(1).build());
             try (Socket connection = dying.accept(); dying) {
@@ -331,9 +332,46 @@ final class ClientTest {
         }
     }
 
+    public void aClientWithoutAClusterIdOnlyReads() throws Exception {
+        String address = "http://127.0.0.1:" + node.getAddress().getPort();
+        Map<String, String> environment = Map.of("JANGBU_HTTP_ENDPOINTS", address, "JANGBU_CLUSTER_ID", "");
+        try (Client unpinned = Client.builderFrom(environment).build()) {
+            Throwable error = error(unpinned.async().ledger("eur").open("bank"));
+            assert error instanceof InvalidRequest invalid && invalid.field().equals("clusterId") : error;
+            unpinned.async().getTransfer(BigInteger.ONE);
+            assert !expect(1).getRequestHeaders().containsKey("jangbu-cluster-id");
+        }
+    }
+
+    public void anErrorAboutACredentialFileOmitsItsPath() throws Exception {
+        for (Path secret : List.of(Path.of("hunter2"), Path.of("hunter2".repeat(1000)))) {
+            Map<String, Client.Builder> builders = Map.of(
+                    "tokenFile", Client.builder("127.0.0.1:1").tokenFile(secret),
+                    "readTokenFile", Client.builder("127.0.0.1:1").readTokenFile(secret),
+                    "ca", Client.builder("127.0.0.1:1").ca(secret),
+                    "certificate", Client.builder("127.0.0.1:1").certificate(secret, secret));
+            for (String setting : builders.keySet()) {
+                Throwable error = error(CompletableFuture.runAsync(() -> builders.get(setting).build()));
+                assert error instanceof InvalidRequest invalid && invalid.field().equals(setting) : error;
+                assert !error.getMessage().contains("hunter2") && error.getCause() == null : error;
+            }
+        }
+    }
+
+    public void onlyTheUncheckedAccountIdAcceptsAKeyThatIsNotInFormNfc() throws Exception {
+        byte[] secret = new byte[16];
+        String composed = "caf\u00e9";
+        String decomposed = "cafe\u0301";
+        Throwable error = error(CompletableFuture.runAsync(() -> AccountIds.accountId(secret, 978, decomposed)));
+        assert error instanceof InvalidRequest && error.getMessage().contains("uncheckedAccountId") : error;
+        BigInteger id = AccountIds.accountId(secret, 978, composed);
+        assert AccountIds.uncheckedAccountId(secret, 978, composed).equals(id);
+        assert !AccountIds.uncheckedAccountId(secret, 978, decomposed).equals(id);
+    }
+
     public void aWriteCancelledDuringItsHandshakeHasDoneNothing() throws Exception {
         try (ServerSocket silent = new ServerSocket(0, 1, node.getAddress().getAddress());
-                Client other = Client.builder("https://127.0.0.1:" + silent.getLocalPort()).build()) {
+                Client other = pinnedBuilder("https://127.0.0.1:" + silent.getLocalPort()).build()) {
             silent.setSoTimeout((int) PATIENCE_SECONDS * 1_000);
             CompletableFuture<Created> cancelled = other.async().createTransfer(payment(1).build());
             try (Socket connection = silent.accept()) {
@@ -420,6 +458,66 @@ final class ClientTest {
         assert account.get(PATIENCE_SECONDS, TimeUnit.SECONDS).id().intValue() == 9;
     }
 
+    public void onlyARefundNamesItsPayer() throws Exception {
+        StepOptions goodwill = new StepOptions().paidBy("goodwill");
+        assert new Steps("eur").with(goodwill).refundAll("a", "b").body.get("paid_by").equals("goodwill");
+        StepOptions numeric = new StepOptions().paidBy(BigInteger.TEN);
+        assert new Steps(978).with(numeric).refundAll("a", "b").body.get("paid_by").equals("10");
+        Throwable error = error(client.async().ledger("eur").with(goodwill).captureAll("a"));
+        assert error instanceof InvalidRequest invalid && invalid.field().equals("paid_by") : error;
+    }
+
+    public void resultsHaveTheirBalancesAndTransactionsTheirRefusal() {
+        StepResult result = Records.fromJson(StepResult.class, Json.parse("""
+                {"balances": [{"account_name": "goodwill", "balance": "-7"}]}"""));
+        assert result.balances().get(0).balance().intValue() == -7;
+        Transaction voided = Records.fromJson(Transaction.class, Json.parse("""
+                {"state": "voided", "refusal": {"cause": "exceeds_credits"}}"""));
+        assert voided.refusal().cause().equals("exceeds_credits");
+    }
+
+    public void aStatementHasSignedAmountsAndIsReadPageByPage() throws Exception {
+        AsyncTransactions eur = client.async().ledger("eur");
+        CompletableFuture<Statement> first = eur.statement("fees", Map.of("limit", 1));
+        String query = answer("GET /v1/ledgers/eur/accounts/fees/statement", """
+                {"lines": [{"amount": "-7", "by_kind": [{"kind": "food", "amount": "-7"}], "balance_after": "-2"}],
+                 "next_until": "41"}""");
+        assert query.startsWith("limit=1&") : query;
+        Statement page = first.get(PATIENCE_SECONDS, TimeUnit.SECONDS);
+        Line line = page.lines().get(0);
+        assert line.amount().intValue() == -7 && line.byKind().get(0).amount().intValue() == -7 : line;
+        assert line.balanceAfter().intValue() == -2 : line;
+
+        var last = eur.statement(BigInteger.TEN, Map.of("until", page.nextUntil()));
+        query = answer("GET /v1/ledgers/eur/accounts/10/statement", """
+                {"lines": []}""");
+        assert query.startsWith("until=41&") : query;
+        assert last.get(PATIENCE_SECONDS, TimeUnit.SECONDS).orElseThrow().nextUntil() == 0;
+    }
+
+    public void accountsOfAKindHaveZeroAsABoundAndSpanPages() throws Exception {
+        AsyncTransactions eur = client.async().ledger("eur");
+        CompletableFuture<Page<Account>> first = eur.accounts("wallet", Map.of("max_balance", 0));
+        String query = answer("GET /v1/ledgers/eur/accounts", """
+                {"accounts": [], "next": "/v1/ledgers/978/accounts?kind=wallet&since=7"}""");
+        assert query.startsWith("kind=wallet&max_balance=0&") : query;
+        CompletableFuture<Page<Account>> second = client.async().next(first.get(PATIENCE_SECONDS, TimeUnit.SECONDS));
+        answer("GET /v1/ledgers/978/accounts", """
+                {"accounts": [{"id": "9", "ledger": 978, "ledger_name": "eur"}]}""");
+        Page<Account> last = second.get(PATIENCE_SECONDS, TimeUnit.SECONDS);
+        assert last.records().get(0).id().intValue() == 9 && !last.hasNext();
+    }
+
+    public void aHandleFollowsOnlyTheEventsOfItsLedger() throws Exception {
+        AsyncTransactions eur = client.async().ledger("eur");
+        CompletableFuture<Events> events = eur.events("0-0", Map.of());
+        String query = answer("GET /v1/events", """
+                {"events": [], "cursor": "5-0"}""");
+        assert query.startsWith("cursor=0-0&ledger=eur&") : query;
+        assert events.get(PATIENCE_SECONDS, TimeUnit.SECONDS).cursor().equals("5-0");
+        assert error(eur.events("0-0", Map.of("ledger", 700))) instanceof InvalidRequest;
+    }
+
     public void aNamedWriteCancelledAfterItWasSentIsUnknown() throws Exception {
         AsyncTransactions eur = client.async().ledger("eur");
         CompletableFuture<StepResult> step = eur.captureAll("a");
@@ -437,6 +535,9 @@ final class ClientTest {
                 name -> client.ledger(name),
                 name -> client.ledger("eur").account(name),
                 name -> client.ledger("eur").open(name),
+                name -> client.ledger("eur").statement(name, Map.of()),
+                name -> client.ledger("eur").accounts(name, Map.of()),
+                name -> new StepOptions().paidBy(name),
                 name -> Item.of("", 5).to(name),
                 name -> Item.of("", 5).withKind(name),
                 name -> Source.of(name),
@@ -595,6 +696,10 @@ final class ClientTest {
         return request;
     }
 
+    private static Client.Builder pinnedBuilder(String address) {
+        return Client.builder(address).clusterId("a1".repeat(16));
+    }
+
     private static Transfer.Builder payment(int id) {
         return Transfer.builder(BigInteger.valueOf(id)).amount(1);
     }
@@ -616,8 +721,8 @@ final class ClientTest {
         return request;
     }
 
-    /** Responds with the JSON to the next request, which must have this method and path. */
-    private void answer(String methodAndPath, String json) throws Exception {
+    /** Responds with the JSON to the next request, which must have this method and path. Returns the query. */
+    private String answer(String methodAndPath, String json) throws Exception {
         HttpExchange request = next();
         String found = request.getRequestMethod() + " " + request.getRequestURI().getPath();
         assert found.equals(methodAndPath) : found;
@@ -625,6 +730,7 @@ final class ClientTest {
         request.sendResponseHeaders(200, json.getBytes().length);
         request.getResponseBody().write(json.getBytes());
         request.close();
+        return request.getRequestURI().getQuery();
     }
 
     /** Responds that all transfers of the request were created. */

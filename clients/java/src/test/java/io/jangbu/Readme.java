@@ -8,7 +8,7 @@ import java.util.stream.Collectors;
 
 /**
  * Runs the Java blocks of a page as one program, followed by the calls that the page only mentions. The program needs
- * the variables that {@code jangbu dev env} sets. Arguments: PAGE CLASSPATH
+ * the variables that {@code jangbu dev env} sets, and the ledger {@code eur}. Arguments: PAGE CLASSPATH
  */
 final class Readme {
     private static final String PROGRAM = """
@@ -21,32 +21,48 @@ final class Readme {
             import java.util.function.*;
 
             class Blocks {
+                /** The page on single transfers uses these numeric accounts. */
+                static final BigInteger payer = openAccount(), payee = openAccount(), platform = openAccount();
+
+                static BigInteger openAccount() {
+                    try (Client opener = Client.fromEnv()) {
+                        return opener.createAccount(Account.builder(opener.nextId()).ledger(700).code(1).build()).id();
+                    }
+                }
+
                 public static void main(String[] arguments) {
                     %s
 
-                    String first = "coffee:" + wallet, second = first + ":2";
-                    Item cup = Item.of("coffee", 400).withCode(3).from(Source.upToBalance(wallet)).to(payee);
-                    Account account = client.getAccount(wallet).orElseThrow();
+                    String first = "order:42", second = "order:43";
+                    Item cup = Item.of("food", 400).from(Source.upToBalance("wallet:jae")).to("restaurant:mina");
+                    Account account = eur.account("wallet:jae");
+                    BigInteger wallet = account.id();
                     try {
-                        StepOptions tooHigh = new StepOptions().conditions(Condition.minBalance(wallet, 3301));
-                        orders.with(tooHigh).hold(first, List.of(cup), 60);
+                        StepOptions tooHigh = new StepOptions().conditions(Condition.minBalance("wallet:jae", 3301));
+                        eur.with(tooHigh).hold(first, List.of(cup), 60);
                         throw new AssertionError("the condition was ignored");
                     } catch (JangbuException.StepRefused refused) {
                         StepOptions next = new StepOptions().attempt(refused.nextAttempt());
-                        orders.with(next.conditions(Condition.unchanged(account))).hold(first, List.of(cup), 60);
+                        eur.with(next.conditions(Condition.unchanged(account))).hold(first, List.of(cup), 60);
                     }
-                    Steps steps = new Steps(700);
+                    Steps steps = new Steps("eur");
                     client.together(List.of(steps.voidHold(first), steps.hold(second, List.of(cup), 60)));
+
+                    StepOptions byRestaurant = new StepOptions().paidBy("restaurant:mina").includeLegs();
+                    assert !eur.with(byRestaurant).refundAll("order:41", "case-5").balances().isEmpty();
+                    List<Account> funded = eur.accounts("wallet", Map.of("min_balance", 50_00)).toList();
+                    assert funded.stream().map(Account::name).anyMatch("wallet:jae"::equals);
+                    assert eur.statement(payer, Map.of()).isEmpty();
 
                     assert account.toJson().get("id").equals(wallet.toString());
                     assert client.getBalanceAt(wallet, Instant.parse("2020-01-01T00:00:00Z")).isEmpty();
                     assert client.accountTransfers(wallet, Map.of("open", true, "side", "debit")).iterator().hasNext();
                     assert client.accountTransfers(wallet, Map.of("posted_only", true)).iterator().hasNext();
                     assert client.queryTransfers(Map.of("reference", "A-17", "ledger", 700)).iterator().hasNext();
-                    assert client.events("0-0", Map.of("ledger", 700)).iterator().next().cursor() != null;
+                    assert !eur.events("0-0", Map.of()).iterator().next().cursor().isEmpty();
 
                     AsyncClient async = client.async().withTimeout(Duration.ofSeconds(5));
-                    async.transactions(700).captureAll(second).thenCompose(result -> async.getAccount(payee)).join();
+                    async.ledger("eur").captureAll(second).thenCompose(result -> async.getAccount(payee)).join();
                 }
             }
             """;

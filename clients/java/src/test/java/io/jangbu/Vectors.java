@@ -79,7 +79,7 @@ final class Vectors {
         } catch (JangbuException error) {
             Map<String, Object> report = new LinkedHashMap<>();
             if (error instanceof JangbuException.InvalidRequest invalid) {
-                report.put("field", invalid.field());
+                report.put("field", invalid.field().replace("clusterId", "cluster_id"));
             } else if (error instanceof JangbuException.NotAllowed notAllowed) {
                 report.put("reason", notAllowed.reason());
             } else if (error instanceof JangbuException.Refused refused) {
