@@ -22,6 +22,8 @@ use jangbu_program::{clock::now_ns, failure::Failure};
 use jangbu_proto::phrases;
 use serde::Serialize;
 
+use crate::causes::{self, Cause};
+
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const HISTORY: Duration = Duration::from_secs(600);
 
@@ -112,10 +114,10 @@ pub struct Status {
     view: View,
     /// The number of nodes that can commit writes, whether or not writes are suspended.
     nodes_writable: usize,
-    accounts_count: u64,
+    accounts_count: Option<u64>,
     /// The number of transfers and expiries since the ledger began.
-    events_count: u64,
-    holds_open_count: u64,
+    events_count: Option<u64>,
+    holds_open_count: Option<u64>,
     /// The time of the newest backup in seconds since 1970, or 0 if there is no backup. It is `None` if no node's
     /// metrics can be read.
     backup_at: Option<f64>,
@@ -131,13 +133,15 @@ pub struct Problem {
     node: String,
     /// A reason in the node's own words, or a number.
     detail: String,
+    /// The causes that `detail` describes in English, if the pages can translate them.
+    causes: Vec<Cause>,
 }
 
 impl Problem {
     fn new(kind: &'static str, node: impl ToString, detail: impl ToString) -> Problem {
         let (_, page) = *PAGES.iter().find(|(known, _)| *known == kind).expect("every kind is listed");
         let critical = CRITICAL.contains(&kind);
-        Problem { kind, page, critical, node: node.to_string(), detail: detail.to_string() }
+        Problem { kind, page, critical, node: node.to_string(), detail: detail.to_string(), causes: Vec::new() }
     }
 }
 
@@ -190,12 +194,12 @@ impl Status {
             at_ms: at_ns / 1_000_000,
             has_rates: now.at > before.at,
             nodes_writable: now.statuses().filter(|status| status.pays()).count(),
-            accounts_count: now.statuses().map(|status| status.accounts_count).max().unwrap_or(0),
-            events_count: now.statuses().map(|status| status.events_count).max().unwrap_or(0),
+            accounts_count: now.statuses().map(|status| status.accounts_count).max(),
+            events_count: now.statuses().map(|status| status.events_count).max(),
             holds_open_count: now
                 .statuses()
                 .max_by_key(|status| status.applied_index)
-                .map_or(0, |status| status.pendings_open_count),
+                .map(|status| status.pendings_open_count),
             backup_at: newest_backup(&now.nodes),
             wrong: problems(&view, &now.nodes, at_ns as f64 / 1e9),
             view,
@@ -292,7 +296,17 @@ fn outcome_problems(samples: &[NodeSample]) -> Vec<Problem> {
     for warning in outages::certificate_warnings(&nodes) {
         descriptions.entry("client_certificate_ends").or_default().push(warning);
     }
-    descriptions.into_iter().map(|(kind, descriptions)| Problem::new(kind, "", descriptions.join("; "))).collect()
+
+    let mut wrong = Vec::new();
+    for (kind, descriptions) in descriptions {
+        let causes = match kind {
+            "writes_failing" => Vec::from_iter(causes::of_failing_writes(&nodes)),
+            "backup_behind" => causes::of_lagging_backups(&nodes, descriptions.len()),
+            _ => Vec::new(),
+        };
+        wrong.push(Problem { causes, ..Problem::new(kind, "", descriptions.join("; ")) });
+    }
+    wrong
 }
 
 /// Returns a problem for each ready node that isn't a member, and one for the read replicas that are silent or behind.
@@ -445,6 +459,13 @@ mod tests {
         assert_eq!(found[0].0, "no_leader", "{found:?}");
         let silent = |endpoint: &str| NodeSample { node: gone(endpoint), metrics: None };
         assert_eq!(kinds(vec![silent("a"), silent("b")]), [("no_answer", String::new())]);
+    }
+
+    #[test]
+    fn counts_are_unknown_if_no_node_responds() {
+        let sample = Sample { at: Instant::now(), nodes: vec![NodeSample { node: gone("a"), metrics: None }] };
+        let status = Status::between(&sample, &sample);
+        assert_eq!([status.accounts_count, status.events_count, status.holds_open_count], [None; 3]);
     }
 
     #[test]

@@ -3,18 +3,22 @@
 //! Invariants
 //! * All parts of a response are of one state of the ledger, which `read_at` names. Only an import that arrives in
 //!   between could show in a part of it.
-//! * The list of open holds is one page, and says so if there may be older holds.
+//! * The lists of open holds and of notes are one page each, and say so if there may be older entries.
 //!
 //! Not here: which node is asked (`viewers.rs`), currencies and kinds (`declarations.rs`), lists and the trial
 //! balance (`lists.rs`).
 
-use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
+use std::collections::{BTreeMap, BTreeSet};
+
+use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal, named::StatementQuery};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Balances, ChangeEventsFilter,
-    CreateTransferStatus, Cursor, EVENTS_MAX, EventsStart, QueryFilter, QueryFilterFlags, Transfer, TransferFlags,
-    TransferId,
+    CreateTransferStatus, Cursor, EventsStart, QueryFilter, QueryFilterFlags, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference, pending_state_name};
+use jangbu_proto::{
+    json::{AccountView, ChangeEventView, LineView, TransferView, difference, pending_state_name},
+    statement::{Line, Origin},
+};
 use serde::Serialize;
 
 /// The number of transfers that a search reads at a time.
@@ -84,8 +88,6 @@ pub struct Period {
     pub since: u64,
     /// The end of the period, inclusive. With 0, the period ends now.
     pub until: u64,
-    /// The most transfers that are read, 1 to `EVENTS_MAX`.
-    pub limit: u32,
 }
 
 #[derive(Serialize)]
@@ -94,7 +96,7 @@ pub struct Statement {
     /// The transfer that froze the account, if it is frozen.
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen_by: Option<TransferView>,
-    /// The transfers of this page that moved money, newest first.
+    /// One row for each step or single transfer that moved money, newest first.
     rows: Vec<StatementRow>,
     /// The balance after the newest row, or throughout the period if there is no row. It is absent if it isn't known.
     closing: Option<String>,
@@ -108,8 +110,11 @@ pub struct Statement {
 
 #[derive(Serialize)]
 struct StatementRow {
-    transfer: TransferView,
-    balance_after: String,
+    #[serde(flatten)]
+    line: LineView,
+    /// The line's single transfer, whose flags say whether it is a refund. It is absent for a step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transfer: Option<TransferView>,
 }
 
 /// Posted debits and credits of an account.
@@ -145,36 +150,61 @@ fn moves_money(transfer: &Transfer) -> bool {
     !transfer.flags.intersects(TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER))
 }
 
-/// Returns the newest page of an account's statement for a period, or `None` if there is no such account.
-pub async fn statement(client: &Client, id: AccountId, period: Period) -> Result<Option<Statement>, ClientError> {
+/// Returns up to `limit` of the newest lines of an account's statement, or `None` if there is no such account.
+pub async fn statement(
+    client: &Client,
+    id: AccountId,
+    period: Period,
+    limit: u32,
+) -> Result<Option<Statement>, ClientError> {
     let found = client.lookup_accounts(&[id]).await?;
     let Some(account) = found.value.first() else { return Ok(None) };
     let now = found.at.timestamp;
     let until = if period.until == 0 { now } else { period.until.min(now) };
-    let mut scan = Scan::newest_first(client, id, (period.since, until), period.limit);
-    let page = scan.next().await?.unwrap_or_default();
-    let closing = match page.first() {
-        Some((_, balances)) => Some(Posted::of(*balances)),
-        None => balances_at(client, id, until).await?.map(Posted::of),
+    let page = if period.since <= until {
+        client.ledger(account.ledger).statement(id, StatementQuery { since: period.since, until, limit }).await?
+    } else {
+        None
+    };
+    let page = page.unwrap_or_default();
+    let closing = match page.lines.first() {
+        Some(line) => Some(line.balance_after.to_string()),
+        None => balances_at(client, id, until).await?.map(|balances| Posted::of(balances).balance()),
     };
     let opening = match period.since.saturating_sub(1).min(until) {
         0 => Some(Balances::default()),
         before => balances_at(client, id, before).await?,
     };
     let frozen_by = freeze(client, account, now).await?;
-    let rows = page.iter().filter(|(transfer, _)| moves_money(transfer)).map(|(transfer, balances)| StatementRow {
-        transfer: transfer.into(),
-        balance_after: Posted::of(*balances).balance(),
-    });
+    let rows = statement_rows(client, &page.lines).await?;
     Ok(Some(Statement {
         account: account.into(),
         frozen_by: frozen_by.as_ref().map(TransferView::from),
-        rows: rows.collect(),
-        closing: closing.map(Posted::balance),
+        rows,
+        closing,
         opening: opening.map(|balances| Posted::of(balances).balance()),
-        next_until: scan.filter.map(|next| next.timestamp_max.to_string()),
+        next_until: page.next_until.map(|until| until.to_string()),
         read_at: found.at.into(),
     }))
+}
+
+/// Returns a row for each line, and looks up the single transfers among them.
+async fn statement_rows(client: &Client, lines: &[Line]) -> Result<Vec<StatementRow>, ClientError> {
+    let ids: Vec<TransferId> = lines.iter().filter_map(single_transfer_id).collect();
+    let transfers = if ids.is_empty() { Vec::new() } else { client.lookup_transfers(&ids).await?.value };
+    let by_id: BTreeMap<TransferId, &Transfer> = transfers.iter().map(|transfer| (transfer.id, transfer)).collect();
+    let row = |line: &Line| {
+        let transfer = single_transfer_id(line).and_then(|id| by_id.get(&id).copied());
+        StatementRow { line: LineView::from(line), transfer: transfer.map(TransferView::from) }
+    };
+    Ok(lines.iter().map(row).collect())
+}
+
+fn single_transfer_id(line: &Line) -> Option<TransferId> {
+    match line.origin {
+        Origin::Transfer(id) => Some(id),
+        Origin::Step { .. } => None,
+    }
 }
 
 /// Returns the transfer that froze an account, or `None` if it isn't frozen or the node's scan ended too early.
@@ -191,38 +221,45 @@ async fn freeze(client: &Client, account: &Account, now: u64) -> Result<Option<T
 
 /// Returns an account's balances after its last transfer up to a time, or `None` if the node's scan ended too early.
 async fn balances_at(client: &Client, id: AccountId, time: u64) -> Result<Option<Balances>, ClientError> {
-    let page = Scan::newest_first(client, id, (0, time), 1).next().await?;
-    Ok(page.map_or(Some(Balances::default()), |page| page.first().map(|(_, balances)| *balances)))
+    let filter = AccountFilter { limit: 1, ..newest_transfers(id, time) };
+    let page = client.get_account_statement(&filter).await?.value;
+    if let Some((_, balances)) = page.items.first() {
+        return Ok(Some(*balances));
+    }
+    let is_complete = page.next_account_filter(&filter).is_none();
+    Ok(is_complete.then(Balances::default))
 }
 
-/// Reads an account's statement page by page.
-struct Scan<'a> {
-    client: &'a Client,
-    /// The filter of the next page, or `None` after the last page.
-    filter: Option<AccountFilter>,
+/// Returns the filter for one page of an account's transfers up to a time, newest first. The time 0 means now.
+fn newest_transfers(account_id: AccountId, until: u64) -> AccountFilter {
+    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
+    AccountFilter { account_id, timestamp_max: until, limit: PAGE, flags, ..AccountFilter::default() }
 }
 
-impl<'a> Scan<'a> {
-    fn newest_first(client: &'a Client, account_id: AccountId, (from, to): (u64, u64), limit: u32) -> Scan<'a> {
-        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).with(AccountFilterFlags::REVERSED);
-        let filter = AccountFilter {
-            account_id,
-            timestamp_min: from,
-            timestamp_max: to,
-            limit,
-            flags,
-            ..AccountFilter::default()
-        };
-        Scan { client, filter: (from <= to).then_some(filter) }
-    }
+/// The transfers of 0 in a period, such as freezes and the notes of declines. A statement has no line for them.
+#[derive(Default, Serialize)]
+pub struct Notes {
+    /// The transfers that were found, newest first.
+    transfers: Vec<TransferView>,
+    /// Whether the period has older transfers, which the search didn't reach.
+    may_have_older: bool,
+}
 
-    /// Reads the next page, or returns `None` at the end. An empty page doesn't mean the end.
-    async fn next(&mut self) -> Result<Option<Vec<(Transfer, Balances)>>, ClientError> {
-        let Some(filter) = self.filter else { return Ok(None) };
-        let page = self.client.get_account_statement(&filter).await?.value;
-        self.filter = page.next_account_filter(&filter);
-        Ok(if page.items.is_empty() && self.filter.is_none() { None } else { Some(page.items) })
+/// Returns the notes among an account's newest transfers in a period, or `None` if there is no such account.
+pub async fn notes(client: &Client, id: AccountId, period: Period) -> Result<Option<Notes>, ClientError> {
+    if client.lookup_accounts(&[id]).await?.value.is_empty() {
+        return Ok(None);
     }
+    if period.until != 0 && period.since > period.until {
+        return Ok(Some(Notes::default()));
+    }
+    let filter = AccountFilter { timestamp_min: period.since, ..newest_transfers(id, period.until) };
+    let page = client.get_account_transfers(&filter).await?.value;
+    let notes = page.items.iter().filter(|transfer| transfer.amount.is_zero() && moves_money(transfer));
+    Ok(Some(Notes {
+        transfers: notes.map(TransferView::from).collect(),
+        may_have_older: page.next_account_filter(&filter).is_some(),
+    }))
 }
 
 #[derive(Serialize)]
@@ -309,7 +346,7 @@ struct RefusedTransfer {
 pub async fn refusal(client: &Client, id: TransferId) -> Result<Option<RefusalDetails>, ClientError> {
     let found = client.lookup_refusals(&[id]).await?;
     let Some(Refusal { transfer, status, chain }) = found.value.first() else { return Ok(None) };
-    let sides = sides(client, transfer, None).await?;
+    let sides = sides(client, transfer, Booking::Refused).await?;
     let refused = |leg: &Refusal| RefusedTransfer { transfer: (&leg.transfer).into(), refused: leg.status.name() };
     Ok(Some(RefusalDetails {
         transfer: transfer.into(),
@@ -362,7 +399,7 @@ pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<Transfer
     };
     let payment = post.as_ref().unwrap_or(details);
     let chain = chain(client, transfer).await?;
-    let sides = sides(client, transfer, resolves.as_ref()).await?;
+    let sides = sides(client, transfer, Booking::Created { resolves: resolves.as_ref() }).await?;
     let author = author(client, id).await?;
     Ok(Some(TransferDetails {
         author,
@@ -417,16 +454,25 @@ fn chain_of(transfers: &[Transfer], id: TransferId) -> Vec<Transfer> {
     chain.filter(|chain| chain.len() > 1).map(<[Transfer]>::to_vec).unwrap_or_default()
 }
 
-/// Returns the balances of the debit and the credit account before and after a transfer. `resolves` is the hold that
-/// the transfer posts or voids.
-async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>) -> Result<Vec<Side>, ClientError> {
+/// Whether a transfer was created.
+#[derive(Clone, Copy)]
+enum Booking<'a> {
+    /// `resolves` is the hold that the transfer posts or voids.
+    Created {
+        resolves: Option<&'a Transfer>,
+    },
+    Refused,
+}
+
+/// Returns the balances of the debit and the credit account before and after a transfer.
+async fn sides(client: &Client, transfer: &Transfer, booking: Booking<'_>) -> Result<Vec<Side>, ClientError> {
     let side = |id: AccountId, code: u16, balances: Balances| {
         let posted = Posted::of(balances);
         let held = if id == transfer.debit_account_id { balances.debits_pending.0 } else { balances.credits_pending.0 };
-        let held_before = match resolves {
-            Some(hold) => held.saturating_add(hold.amount.0),
-            None if transfer.flags.contains(TransferFlags::PENDING) => held.saturating_sub(transfer.amount.0),
-            None => held,
+        let held_before = match booking {
+            Booking::Created { resolves: Some(hold) } => held.saturating_add(hold.amount.0),
+            _ if transfer.flags.contains(TransferFlags::PENDING) => held.saturating_sub(transfer.amount.0),
+            _ => held,
         };
         Side {
             code,
@@ -446,12 +492,39 @@ async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>
             sides.push(Side::default());
             continue;
         };
-        match balances_at(client, id, transfer.timestamp).await? {
+        let balances = match booking {
+            Booking::Created { .. } => balances_at(client, id, transfer.timestamp).await?,
+            Booking::Refused => balances_at_refusal(client, id, transfer.timestamp).await?,
+        };
+        match balances {
             Some(balances) => sides.push(side(id, account.code, balances)),
             None => sides.push(Side::default()),
         }
     }
     Ok(sides)
+}
+
+/// Returns an account's balances at the time of a refusal, or `None` if the node's scan ended too early.
+///
+/// An expiry is not a transfer, so the balances after the last transfer may include holds that expired before the
+/// refusal. Those are taken out, as far as they are among the account's newest transfers.
+async fn balances_at_refusal(client: &Client, id: AccountId, time: u64) -> Result<Option<Balances>, ClientError> {
+    let Some(mut balances) = balances_at(client, id, time).await? else { return Ok(None) };
+    let transfers = client.get_account_transfers(&newest_transfers(id, time)).await?.value.items;
+    let last_timestamp = transfers.first().map_or(0, |last| last.timestamp);
+    let resolved_ids: BTreeSet<TransferId> = transfers.iter().map(Transfer::named_id).collect();
+    for transfer in &transfers {
+        let has_expired = transfer.expires_at().is_some_and(|at| last_timestamp < at && at <= time);
+        if !has_expired || resolved_ids.contains(&transfer.id) {
+            continue;
+        }
+        if transfer.debit_account_id == id {
+            balances.debits_pending = balances.debits_pending.saturating_sub(transfer.amount);
+        } else {
+            balances.credits_pending = balances.credits_pending.saturating_sub(transfer.amount);
+        }
+    }
+    Ok(Some(balances))
 }
 
 /// A filter for change events. A field that is zero does not filter.
@@ -509,9 +582,6 @@ pub async fn events(client: &Client, cursor: Option<Cursor>, wanted: EventFilter
         read_at: read.at.into(),
     })
 }
-
-/// The most transfers of one page of a statement.
-pub const STATEMENT_ROWS_MAX: u32 = EVENTS_MAX as u32;
 
 #[cfg(test)]
 mod tests {

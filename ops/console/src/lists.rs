@@ -15,7 +15,11 @@ use jangbu_cluster::{
     trial_balance::{Totals, TrialBalance},
 };
 use jangbu_ledger::{Account, AccountId, EVENTS_MAX, Name, QueryFilter, QueryFilterFlags, TransferId};
-use jangbu_program::{charts, failure::Failure, text};
+use jangbu_program::{
+    charts,
+    failure::{Failure, Kind},
+    text,
+};
 use jangbu_proto::{
     chart::{self, Charts},
     convert::u128_from_wire,
@@ -208,7 +212,7 @@ pub struct TrialBalanceView {
     is_closed: bool,
     /// The totals of each account code in each ledger.
     codes: Vec<TotalsView>,
-    /// The totals of each whole ledger. Their `code` is 0.
+    /// The totals of each whole ledger. Their `code` is 0. The list is empty if no account existed at `at`.
     ledgers: Vec<TotalsView>,
 }
 
@@ -229,7 +233,11 @@ struct TotalsView {
 pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Result<TrialBalanceView, Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
     let ledgers = if ledger == 0 { LedgerChoice::All } else { LedgerChoice::Only(ledger) };
-    let balances = BalancesAsOf::read(&client, at, ledgers, TimeBasis::Effective, drop::<String>).await?;
+    let balances = match BalancesAsOf::read(&client, at, ledgers, TimeBasis::Effective, drop::<String>).await {
+        // The command line refuses a time before the first account as a probable typo. Here it is a day to browse.
+        Err(failure) if failure.kind == Kind::General => empty_balances(&client, ledger, at).await?.ok_or(failure)?,
+        balances => balances?,
+    };
     let trial = TrialBalance::of(&balances.accounts);
     let view = |ledger: u32, code: u16, totals: &Totals| TotalsView {
         ledger,
@@ -245,4 +253,15 @@ pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Res
         codes: trial.codes.iter().map(|(&(ledger, code), totals)| view(ledger, code, totals)).collect(),
         ledgers: trial.ledgers.iter().map(|(&ledger, totals)| view(ledger, 0, totals)).collect(),
     })
+}
+
+/// Returns balances without accounts if the ledger had no account at `at`, and `None` otherwise.
+async fn empty_balances(client: &Client, ledger: u32, at: Option<u64>) -> Result<Option<BalancesAsOf>, ClientError> {
+    let oldest = client.query_accounts(&QueryFilter { ledger, limit: 1, ..QueryFilter::default() }).await?;
+    let log_time = oldest.at.timestamp;
+    let at = at.unwrap_or(log_time);
+    if oldest.value.first().is_some_and(|account| account.timestamp <= at) {
+        return Ok(None);
+    }
+    Ok(Some(BalancesAsOf { at, log_time, is_closed: false, accounts: Vec::new() }))
 }

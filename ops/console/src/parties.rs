@@ -15,10 +15,11 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 /// Each field that names an account, and the field that gets the account's reference.
-const FIELDS: [(&str, &str); 3] = [
+const FIELDS: [(&str, &str); 4] = [
     ("debit_account_id", "debit_account_reference"),
     ("credit_account_id", "credit_account_reference"),
     ("account_id", "account_reference"),
+    ("counterparty_id", "counterparty_reference"),
 ];
 
 type Object = Map<String, Value>;

@@ -33,14 +33,14 @@ use jangbu_client::{Client, ClientError, Consistency, reason};
 use jangbu_cluster::{connection::GlobalOptions, replicas};
 use jangbu_ledger::{AccountId, Name, TIMESTAMP_MAX, TransferId};
 use jangbu_program::charts;
-use jangbu_proto::json::AccountView;
+use jangbu_proto::{json::AccountView, statement::LINES_MAX};
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
 
 use crate::{
     assets,
     declarations::{self, LedgerView},
-    ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
+    ledger::{self, EventFilter, Period},
     lists, parties,
     problem::{Problem, is_suspended},
     sign_in::SignIn,
@@ -255,12 +255,15 @@ impl Console {
                 self.trial_balance(&viewer, ledger, at).await
             }
             ("GET", ["accounts", id, "statement"]) => {
-                let limit = query.number("limit")?.unwrap_or(STATEMENT_ROWS_MAX).clamp(1, STATEMENT_ROWS_MAX);
-                let since = query.time("since")?.unwrap_or(0);
-                let until = query.time("until")?.unwrap_or(0);
-                let period = Period { since, until, limit };
+                let limit = query.number("limit")?.unwrap_or(LINES_MAX).clamp(1, LINES_MAX);
+                let period = query.period()?;
                 let client = viewer.reader().await?;
-                found(&client, ledger::statement(&client, AccountId(parse(id)?), period).await?).await
+                found(&client, ledger::statement(&client, AccountId(parse(id)?), period, limit).await?).await
+            }
+            ("GET", ["accounts", id, "notes"]) => {
+                let period = query.period()?;
+                let client = viewer.reader().await?;
+                found(&client, ledger::notes(&client, AccountId(parse(id)?), period).await?).await
             }
             ("GET", ["accounts", id, "holds"]) => {
                 let client = viewer.reader().await?;
@@ -436,6 +439,10 @@ impl<'a> Query<'a> {
             }
             time => Ok(time),
         }
+    }
+
+    fn period(&self) -> Result<Period, Problem> {
+        Ok(Period { since: self.time("since")?.unwrap_or(0), until: self.time("until")?.unwrap_or(0) })
     }
 }
 

@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 import { Agent, request } from "node:https";
 import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
 
 const DAY_NS = 86_400_000_000_000n;
 const CYCLES = 16_700;
@@ -26,6 +27,12 @@ export const SECRET = "secret:1";
 /** A ledger whose orders have fees and cashback. Its books are closed up to the end of `CLOSED_DAY`. */
 export const MARKET_LEDGER = 934;
 export const CLOSED_DAY = "2025-11-30";
+/** Accounts of the market: one whose newest transfers are holds, and one with amounts of 13 digits. */
+export const HOLDER = "661";
+export const TREASURY = "662";
+/** The account that pays for a refund in the market, and the account whose item is refunded. */
+export const GOODWILL = "656";
+export const RESTAURANT = "652";
 /** Text that would be markup, a formula, or part of an address if it weren't escaped. */
 export const MARKUP = '<img src=x onerror="alert(1)">';
 export const FORMULA = '=HYPERLINK("x");@A1';
@@ -230,6 +237,66 @@ async function bookMarket(call, accountAdmin) {
   await create(accountAdmin, "transfers", [{ ...closing, flags: ["closing_period"], closed_until: end }]);
 }
 
+/** Books the market's orders whose numbers are easy to misread, and has a basket and two transfers refused. */
+async function bookSpecialOrders(call) {
+  const ledger = MARKET_LEDGER;
+  const [customer, fees, dailyCap, spent, short, reserved, lapsed] = ["651", "653", "654", "655", "657", "658", "659"];
+  const account = (id, reference, flags = []) => ({ id, ledger, code: 10, reference, flags });
+  const limited = ["debits_must_not_exceed_credits"];
+  await create(call, "accounts", [
+    account(customer, "customer"),
+    account(RESTAURANT, "restaurant"),
+    account(fees, "commissions"),
+    account(dailyCap, "cap"),
+    account(spent, "spent"),
+    account(GOODWILL, "goodwill"),
+    account(short, "short", limited),
+    account(reserved, "reserved", limited),
+    account(lapsed, "lapsed", limited),
+    account(HOLDER, "holder"),
+    account(TREASURY, "treasury"),
+  ]);
+  const step = async (path, body, status = "created") => {
+    const answer = await call("PUT", `/v1/ledgers/${ledger}/transactions/${path}`, body);
+    if (answer.status !== status) throw new Error(`${path}: ${JSON.stringify(answer)}`);
+  };
+  const item = (name, amount, from, to) => ({ name, amount, code: 3, sources: [{ account_id: from }], to });
+  const transfer = (id, from, to, amount, fields) => {
+    return { id: String(id), debit_account_id: from, credit_account_id: to, amount, ledger, code: 3, ...fields };
+  };
+  const hold = { flags: ["pending"] };
+  await create(call, "transfers", [
+    transfer(141, spent, short, "7000"),
+    transfer(142, spent, reserved, "6000"),
+    transfer(143, reserved, spent, "1000", hold),
+    transfer(144, spent, lapsed, "6000"),
+    transfer(145, lapsed, spent, "1000", { ...hold, timeout: 1 }),
+    transfer(146, spent, TREASURY, "9876543210987"),
+    transfer(147, TREASURY, spent, "1234567890123", hold),
+    transfer(148, spent, HOLDER, "700"),
+    ...Array.from({ length: 150 }, (_, index) => transfer(2000 + index, HOLDER, spent, "1", hold)),
+  ]);
+
+  const basket = { items: [item("book", "10000", short, spent), item("lamp", "30000", short, spent)] };
+  await step("basket", basket, 422);
+  await step("abandoned", basket, 422);
+  await call("PUT", `/v1/ledgers/${ledger}/transactions/abandoned/void`, {});
+
+  const capped = [item("purchase", "9000", customer, fees), item("daily", "9000", dailyCap, spent)];
+  await step("capped", { hold: {}, items: capped, reference: "capped orders" });
+  await step("capped/capture", { items: capped.map(({ name, amount }) => ({ name, amount })) });
+  await step("capped-held", { hold: {}, items: capped, reference: "capped orders" });
+
+  const splits = [{ account_id: fees, amount: "2500", code: 5 }];
+  await step("dinner", { items: [{ ...item("food", "10000", customer, RESTAURANT), splits }] });
+  await step("dinner/refunds/cold", { items: [{ name: "food", amount: "4000" }], paid_by: GOODWILL });
+
+  while ((await call("GET", `/v1/accounts/${lapsed}`)).account.debits_pending !== "0") await setTimeout(100);
+  const transfers = [transfer(151, reserved, spent, "5500"), transfer(152, lapsed, spent, "6500")];
+  const answer = await call("POST", "/v1/transfers", { transfers });
+  if (answer.refused_count !== 2) throw new Error(`not both were refused: ${JSON.stringify(answer)}`);
+}
+
 /** Has a payment refused for each cause with numbers. Then freezes the card, and notes a decline on its statement. */
 async function declineCard(call, accountAdmin) {
   const ledger = 840;
@@ -370,6 +437,8 @@ export async function fill(cluster) {
     const answer = await call("POST", "/v1/transfers", { transfers: refusals.slice(from, from + BATCH) });
     if (answer.status !== 422) throw new Error(`not all were refused: ${answer.status} ${answer.detail}`);
   }
+  // These refusals come after the flood, so that the nodes still know their reasons.
+  await bookSpecialOrders(call);
   return {
     purchase: transfers[0].id,
     subsidy: transfers[1].id,
@@ -390,6 +459,8 @@ export async function fill(cluster) {
     freeze: "95",
     refusedLeg: "97",
     refusedCause: "98",
+    refusedWithHold: "151",
+    refusedAfterExpiry: "152",
   };
 }
 

@@ -21,16 +21,19 @@ import {
   fill,
   FORMULA,
   FROZEN,
+  GOODWILL,
+  HOLDER,
   LATE_DECLARATION,
   MARKET_LEDGER,
   MARKUP,
   MERCHANT,
   ORDER,
   POINTS,
-  RIDE,
+  RESTAURANT,
   SECRET,
   SHOP,
   SUBSIDY,
+  TREASURY,
   UNNAMED_LEDGER,
   wallet,
 } from "./books.js";
@@ -42,6 +45,7 @@ const { BINARIES, WORK, PICTURES } = process.env;
 const DEADLINE_MS = 60_000;
 const DESK = { width: 1120, height: 800 };
 const PHONE = { width: 390, height: 844 };
+const STATEMENT_ROWS = ".statement tbody tr:not(.day)";
 
 const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), words, { cwd: WORK, encoding: "utf8" });
 
@@ -136,6 +140,8 @@ function screens() {
     ["reference", `find/${encodeURIComponent(ORDER)}`, "refund"],
     ["transaction", "transactions/410/ride:17", "sum.refundable"],
     ["transaction-refused", "transactions/840/exceeds_credits", "refusal.exceeds_credits"],
+    ["transaction-payers", `transactions/${MARKET_LEDGER}/capped`, "payers.apart"],
+    ["transaction-covered", `transactions/${MARKET_LEDGER}/dinner`, "shares.covered"],
     ["accounts", "accounts", "more"],
     ["nothing", `find/${known.neverSent}`, "find.nothing"],
     ["find", "find/", "find.how"],
@@ -495,11 +501,11 @@ test("a search lists what the payers of each order have not got back", async () 
 
 test("a statement, a leg and a step's reference lead to the transaction", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
-  await visit(`accounts/${RIDE.driver}`);
-  assert.deepEqual(await lines(page, ".statement .reference"), ["rider:1"]);
-  const tip = (await saved(page, words)).rows.find((row) => row[3] === RIDE.rider);
-  assert.deepEqual([tip[4], ...tip.slice(-2)], ["", "rider:1", "ride:17"], "a reference is not a name in the file");
-  const link = page.getByRole("link", { name: "ride:17" }).first();
+  await visit(`accounts/${RESTAURANT}`);
+  assert.deepEqual(await lines(page, ".statement .reference"), ["customer"]);
+  const [, line] = (await saved(page, words)).rows;
+  assert.deepEqual([line[4], line[12], line[13]], ["", "customer", "dinner"], "a reference is not a name in the file");
+  const link = page.getByRole("link", { name: "dinner" }).first();
   await link.click();
   await page.locator(".booking").getByRole("link", { name: "Commission" }).first().click();
   await link.click();
@@ -552,14 +558,178 @@ test("a refused transaction shows its time, its account and its numbers", async 
   await end();
 });
 
-test("a frozen card's statement shows the note of a decline, which doesn't look like a payment", async () => {
+test("a frozen card's page shows the note of a decline and the freeze, apart from its payments", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   await visit("find/card:1");
-  const [note] = await lines(page, ".statement tbody tr:not(.day)");
-  assert.match(note, /^\d\d:\d\d:\d\d .* Declined: the card is frozen No money moved 100.00$/);
+  const [note, freeze] = await lines(page, ".notes tbody tr");
+  assert.match(note, /^[\d-]{10} \d\d:\d\d:\d\d .* Declined: the card is frozen$/);
+  assert.match(freeze, /Freeze$/);
+  assert.equal(await page.locator(STATEMENT_ROWS).count(), 1, "only the top-up has moved money");
   await inspect(page, "declined-card");
-  await page.getByRole("link", { name: "Payment" }).first().click();
+  await page.locator(".notes").getByRole("link", { name: "Payment" }).click();
   await see(words["fate.zero"]);
+  await end();
+});
+
+test("a statement has one line for each step, with its amounts by kind, in the file too", async () => {
+  const { page, words, visit, end } = await open(await serve("--port", "0"));
+  await visit(`accounts/${RESTAURANT}`);
+  assert.deepEqual(await lines(page, ".statement td.number"), ["+7,500", "7,500"], "the refund cost it nothing");
+  assert.deepEqual(await lines(page, ".statement .kinds"), ["Payment +10,000 · Commission −2,500"]);
+  const [, line] = (await saved(page, words)).rows;
+  assert.deepEqual([line[6], line[13], line[15]], ["7500", "dinner", "Payment 10000 | Commission -2500"]);
+
+  await visit(`accounts/${GOODWILL}`);
+  assert.match((await lines(page, STATEMENT_ROWS))[0], /Refund: Payment to restaurant .* −4,000 −4,000$/);
+  assert.equal((await saved(page, words)).rows[1][14], "cold");
+  await end();
+});
+
+test("a statement whose newest transfers are holds shows its payments and its holds", async () => {
+  const { page, visit, end } = await open(await serve("--port", "0"));
+  await visit(`accounts/${HOLDER}`);
+  assert.deepEqual(await lines(page, ".statement td.number"), ["+700", "700"]);
+  assert.equal((await lines(page, ".holds tbody tr")).length, 150);
+  await end();
+});
+
+test("a statement that begins with empty pages says that older entries follow", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await page.route("**/statement?*", async (route) => {
+    const statement = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...statement, rows: [], next_until: "1" } });
+  });
+  await visit(`accounts/${HOLDER}`);
+  await see(words["statement.none_yet"]);
+  await page.getByRole("button", { name: words.older }).waitFor();
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+  await end();
+});
+
+test("Back returns to the rows that a statement had loaded", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`accounts/${MERCHANT}`);
+  await page.getByRole("button", { name: words.older }).click();
+  const lastRow = page.locator(STATEMENT_ROWS).nth(199);
+  const text = await lastRow.innerText();
+  await lastRow.getByRole("link").first().click();
+  await see(words.details);
+  await page.goBack();
+  assert.equal(await lastRow.innerText(), text);
+  await page.getByRole("button", { name: words.older }).click();
+  await page.locator(STATEMENT_ROWS).nth(299).waitFor();
+  await end();
+});
+
+test("a statement's times are in the zone of its days, wherever the browser is", async () => {
+  const { page, visit, end } = await open(await serve("--port", "0"), { timezoneId: "UTC" });
+  const { transfer } = await api(cluster)("GET", "/v1/transfers/146");
+  const timeInSeoul = new Date(transfer.timestamp / 1e6).toLocaleTimeString("en-GB", { timeZone: "Asia/Seoul" });
+  await visit(`accounts/${TREASURY}`);
+  assert.deepEqual(await lines(page, ".statement td:first-child"), [timeInSeoul]);
+  await end();
+});
+
+test("a statement with amounts of 13 digits fits on a phone", async () => {
+  const { page, visit, see, end } = await open(await serve("--port", "0"), { viewport: PHONE });
+  await visit(`accounts/${TREASURY}`);
+  await see("+9,876,543,210,987");
+  await see("−1,234,567,890,123");
+  await inspect(page, "phone-long-amounts");
+  await end();
+});
+
+test("a date can be typed, and a future day is refused", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  const type = async (name, keys) => {
+    await page.locator(`input[name=${name}]`).focus();
+    await page.keyboard.type(keys);
+  };
+  await visit(`accounts/${MERCHANT}`);
+  await type("from", "01072026");
+  await page.keyboard.press("Enter");
+  await page.waitForURL(/from=2026-01-07$/);
+
+  await visit(`trial-balance?ledger=${MARKET_LEDGER}`);
+  await type("day", "12312025");
+  await page.getByRole("button", { name: words["trial.sum"] }).click();
+  await see("At the end of Wed, December 31, 2025");
+  await type("day", "12312200");
+  await page.keyboard.press("Enter");
+  assert.equal(await page.locator("input[name=day]:invalid").count(), 1);
+  assert.match(page.url(), /day=2025-12-31$/);
+
+  await visit("trial-balance?day=2200-12-31");
+  await see(words["period.future"].replace("{text}", "2200-12-31"));
+  await end();
+});
+
+test("a refusal in one item says that it doesn't count the later items", async () => {
+  for (const language of ["en", "ko"]) {
+    const { page, words, visit, end } = await open(await serve("--port", "0"), { language });
+    await visit(`transactions/${MARKET_LEDGER}/basket`);
+    const [text] = await lines(page, ".breach");
+    for (const part of ["−3,000", words["breach.up_to_item"].replace("{item}", "book"), words["breach.later_items"]]) {
+      assert.ok(text.includes(part), text);
+    }
+    await visit("transactions/840/below_min_balance");
+    assert.ok((await lines(page, ".breach"))[0].includes(words["breach.whole"]), "a condition covers the whole step");
+    await end();
+  }
+});
+
+test("a refused order keeps its reason when it is voided", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`transactions/${MARKET_LEDGER}/abandoned`);
+  for (const key of ["transaction.refused_voided", "refusal.exceeds_credits", "transaction.voided_first"]) {
+    await see(words[key]);
+  }
+  assert.match((await lines(page, ".breach"))[0], /^On .*\d\d:\d\d:\d\d.* 7,000 KRW/);
+  await end();
+});
+
+test("a refused transfer shows what was held, but not a hold that had expired", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`transfers/${known.refusedWithHold}`);
+  assert.match((await lines(page, ".breach"))[0], /had 1,000 KRW on hold.* available .* 5,000 KRW/);
+  await visit(`transfers/${known.refusedAfterExpiry}`);
+  await see(words["refusal.balance"]);
+  assert.equal(await page.locator(".breach").count(), 0);
+  await end();
+});
+
+test("items that different accounts paid are not added up", async () => {
+  const { page, visit, end } = await open(await serve("--port", "0"));
+  const orders = `transactions/${MARKET_LEDGER}`;
+  await visit(`${orders}/capped`);
+  assert.deepEqual(await lines(page, ".figures .payer a"), ["customer", "cap"]);
+  assert.deepEqual((await lines(page, ".figures dd")).map(digits), ["9000", "0", "9000", "9000", "0", "9000"]);
+  for (const path of [`${orders}/capped`, `${orders}/capped-held`, "find/capped orders"]) {
+    await visit(path);
+    await page.locator(".payer").first().waitFor();
+    assert.doesNotMatch(await page.locator("main").innerText(), /18,000/, path);
+  }
+  await end();
+});
+
+test("an order with one item shows the item's amounts", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`transactions/${MARKET_LEDGER}/cashback-split`);
+  assert.deepEqual(await lines(page, ".items tbody tr"), ["goods 3,000 3,000 0"]);
+  await see(words["items.exceed_total"]);
+  await end();
+});
+
+test("the account that pays for a refund is not a payer of the order", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`transactions/${MARKET_LEDGER}/dinner`);
+  assert.deepEqual((await lines(page, ".figures dd")).map(digits), ["10000", "4000", "6000"]);
+  assert.deepEqual(await lines(page, ".paid tbody tr"), ["customer 10,000 4,000 6,000"]);
+  assert.deepEqual(await lines(page, ".received tbody tr"), ["restaurant 7,500 – 7,500", "commissions 2,500 – 2,500"]);
+  assert.deepEqual(await lines(page, ".covered tbody tr"), ["goodwill 0 4,000 −4,000"]);
+  assert.deepEqual(await lines(page, ".total"), ["Total paid 10,000 KRW", "Total refunded 4,000 KRW"]);
+  await page.locator(".booking li", { hasText: words["split.cover"] }).getByRole("link").first().click();
+  await see(words["fate.refund_cover"]);
   await end();
 });
 
@@ -597,6 +767,56 @@ test("nodes with the same problem make one notice", async () => {
     "The disks on nodes 1, 2, 3 are filling up: 9% free on the fullest disk",
   ]);
   await page.unrouteAll({ behavior: "ignoreErrors" });
+  await end();
+});
+
+test("the causes of failing writes and of a lagging backup are in the reader's language", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"), { language: "ko" });
+  const problem = (kind, cause) => ({ kind, critical: true, node: "", detail: "In English", causes: [cause] });
+  const wrong = [
+    problem("writes_failing", { kind: "writes_failing", outcome: "unavailable", percent: 100 }),
+    problem("backup_behind", { kind: "backup_slow", location: "/backup", lag_s: 300 }),
+  ];
+  await page.route("**/api/status", async (route) => {
+    const status = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...status, wrong } });
+  });
+  await visit("");
+  await see(words["cause.outcome.unavailable"]);
+  await see(words["cause.backup_slow"].replace("{location}", "/backup").replace("{lag_s}", "300"));
+  assert.equal(await page.getByText("In English").count(), 0);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+  await end();
+});
+
+test("an address with a stray percent sign is searched for as typed", async () => {
+  const { words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("find/100%");
+  await see(words["find.nothing"]);
+  await see("100%");
+  await end();
+});
+
+test("a token with Hangul is refused, and the form stays", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--listen", "127.0.0.1:0"));
+  await visit("");
+  const field = page.getByLabel(words["token.label"], { exact: true });
+  await field.fill("jangbu.장부");
+  await page.keyboard.press("Enter");
+  await see(words["token.malformed"]);
+  assert.ok(await field.isVisible());
+  await end();
+});
+
+test("the list of accounts has a chooser for the kind", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("accounts?ledger=410");
+  await page.getByRole("button", { name: "merchant", exact: true }).click();
+  await see("통인시장");
+  await page.getByRole("heading", { name: "Accounts: merchant" }).waitFor();
+  assert.deepEqual(new Set(await lines(page, "table.accounts td:nth-child(2)")), new Set(["merchant"]));
+  await page.getByRole("button", { name: words["kind.all"] }).click();
+  await see("Cash in trust");
   await end();
 });
 
@@ -654,6 +874,27 @@ test("the trial balance of a day balances, and leads to the accounts of each kin
   await page.getByRole("button", { name: words.more }).click();
   await rows.nth(199).waitFor();
   assert.equal(await page.getByText("Kim Minji").count(), 1, "the next page repeats nothing");
+  await end();
+});
+
+test("a past trial balance says that its links show current balances, and is still there after Back", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`trial-balance?ledger=${MARKET_LEDGER}&day=${CLOSED_DAY}`);
+  await page.getByRole("button", { name: words["trial.sum"] }).click();
+  await see(words["trial.links"]);
+  await page.getByRole("link", { name: "wallet", exact: true }).click();
+  await see(words["accounts.current"].split("{time}")[0]);
+  await page.goBack();
+  assert.deepEqual(await lines(page, "table.trial .edge"), ["Total 2 150 150 0 0"]);
+  await end();
+});
+
+test("the trial balance of a day before the first account says so", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"), { language: "ko" });
+  await visit(`trial-balance?ledger=${MARKET_LEDGER}&day=2020-01-01`);
+  await page.getByRole("button", { name: words["trial.sum"] }).click();
+  await see(words["trial.empty"].split("{day}")[1]);
+  assert.equal(await page.locator(".note.bad").count(), 0);
   await end();
 });
 
@@ -1035,3 +1276,17 @@ test(
     await Promise.all([status.end(), books.end()]);
   },
 );
+
+test("without any node, the counts are unknown", async () => {
+  const { words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("");
+  await see(words["verdict.well"]);
+  for (const node of ["1", "2", "3"]) dev("kill", node);
+  try {
+    await see(words["verdict.unknown"]);
+    await see(`Accounts: ${words.unknown}`);
+    await end();
+  } finally {
+    dev("restart");
+  }
+});

@@ -5,10 +5,10 @@ import {
   accountKind,
   accountName,
   addDays,
+  bookTime,
   controlOf,
   currency,
   dateTime,
-  day,
   dayBegins,
   firstOfMonth,
   isDebitSide,
@@ -22,17 +22,18 @@ import {
   shortTime,
   shownBalance,
   t,
-  time,
   today,
   validDate,
   zones,
 } from "./format.js";
+import { linesTable } from "./lines.js";
 import {
   address,
   amount,
   authorFact,
   badges,
   creditLink,
+  dateField,
   debitLink,
   facts,
   idFacts,
@@ -51,45 +52,51 @@ import {
 import { fileName, rowsMax, save, sheet } from "./statement.js";
 
 const ROWS_PER_PAGE = 100;
-/** The number of rows that one call reads while a statement is saved. */
-const ROWS_PER_SAVING_CALL = 8189;
+/** The most rows that a node returns in one call. */
+const ROWS_PER_CALL_MAX = 1000;
+/** The number of calls after which the page shows fewer rows than it wanted. A node may return a short page. */
+const CALLS_MAX = 10;
+/** The most notes that are shown without a click, so that notes don't hide the statement. */
+const OPEN_NOTES_MAX = 5;
 
 /**
- * Opens the page of an account, and returns the function that renders it. The newest rows of the statement and the open
- * holds are loaded at once. Older rows and the CSV file are loaded when the user asks for them.
+ * Opens the page of an account, and returns the function that renders it. The newest rows of the statement, the notes
+ * and the open holds are loaded at once. Older rows and the CSV file are loaded when the user asks for them.
  */
 export function accountPage(page) {
   const id = parseId(page.parameter);
   const from = validDate(page.query.get("from"));
   const to = validDate(page.query.get("to"));
   /** The ledger whose time zone determines the days. It is read only if the period has a bound. */
-  let ledger;
+  let ledger = page.kept.statement?.account.ledger;
   // A statement is read newest first, so `until` is the cursor of its pages. A bound of 0 means no bound.
   const period = (until) => {
     const since = from ? dayBegins(from, ledger) : 0n;
     const end = until ?? (to ? dayBegins(to, ledger, 1) - 1n : 0n);
     return `since=${since}&until=${end}`;
   };
-  const read = (until, limit = ROWS_PER_PAGE) => page.call(`accounts/${id}/statement?limit=${limit}&${period(until)}`);
+  const read = (until, limit) => page.call(`accounts/${id}/statement?limit=${limit}&${period(until)}`);
 
-  const statement = reading(page, async () => {
-    if (from || to) ledger = (await page.call(`find/${id}`)).account?.ledger;
-    const first = await read();
+  // After Back, the page shows the rows that it had, and reads as many again to bring them up to date.
+  const readStatement = async ({ isOlder = false } = {}) => {
+    const known = statement.value;
+    if (isOlder) return withOlderRows(read, known, known.rows.length + ROWS_PER_PAGE);
+    if (from || to) ledger ??= (await page.call(`find/${id}`)).account?.ledger;
+    const rowsCount = Math.max(known?.rows.length ?? 0, ROWS_PER_PAGE);
+    const first = await read(undefined, Math.min(rowsCount, ROWS_PER_CALL_MAX));
     page.title(title(first.account));
     if (hasOpenHolds(first.account)) holds.load();
-    return first;
-  });
-  const holds = reading(page, () => page.call(`accounts/${id}/holds`));
-  const older = reading(page, async () => {
-    const known = statement.value;
-    const next = await read(known.next_until);
-    statement.value = { ...known, rows: [...known.rows, ...next.rows], next_until: next.next_until };
-  });
+    notes.load();
+    return withOlderRows(read, first, rowsCount);
+  };
+  const statement = reading(page, readStatement, { keptAs: "statement" });
+  const holds = reading(page, () => page.call(`accounts/${id}/holds`), { keptAs: "holds" });
+  const notes = reading(page, () => page.call(`accounts/${id}/notes?${period()}`), { keptAs: "notes" });
   const saving = reading(page, async () => {
-    const all = await read(undefined, ROWS_PER_SAVING_CALL);
+    const all = await read(undefined, ROWS_PER_CALL_MAX);
     let until = all.next_until;
     while (until && all.rows.length < rowsMax) {
-      const part = await read(until, ROWS_PER_SAVING_CALL);
+      const part = await read(until, ROWS_PER_CALL_MAX);
       all.rows.push(...part.rows);
       until = part.next_until;
     }
@@ -108,13 +115,13 @@ export function accountPage(page) {
     ${openHolds(holds, value.account)}
     <h2>${t("statement")}</h2>
     ${ignoredDates(page, "from", "to")}
+    ${from && to && from > to ? html`<p class="note bad" role="status">${t("period.reversed")}</p>` : nothing}
     ${periods(value.account.ledger, from, to, choose)}
     ${summary(value, saving)}
-    ${value.rows.length ? table(value) : nothing}
-    ${value.rows.length || value.next_until ? nothing : html`<p class="quiet">${t("statement.empty")}</p>`}
-    ${problemText(older.problem)}
-    ${value.next_until ? olderButton(older) : nothing}
-    <p class="quiet">${zones(value.account.ledger)}</p>`;
+    ${notesSection(notes, value.account)}
+    <p class="quiet">${zones(value.account.ledger, "zones_statement")}</p>
+    ${value.rows.length ? linesTable(value.account, value.rows) : noRows(value)}
+    ${value.next_until ? olderButton(statement) : nothing}`;
   return () => {
     if (!id) return html`<p class="note">${t("find.no_id", { text: page.parameter })}</p>`;
     if (statement.problem?.kind === "absent") return html`<h1>${t("find.nothing")}</h1>`;
@@ -122,13 +129,30 @@ export function accountPage(page) {
   };
 }
 
+/** Returns a statement with older rows appended, until it has `rowsCount` rows or `CALLS_MAX` calls have been made. */
+async function withOlderRows(read, statement, rowsCount) {
+  const rows = [...statement.rows];
+  let until = statement.next_until;
+  for (let call = 0; call < CALLS_MAX && until && rows.length < rowsCount; call++) {
+    const older = await read(until, Math.min(rowsCount - rows.length, ROWS_PER_CALL_MAX));
+    rows.push(...older.rows);
+    until = older.next_until;
+  }
+  return { ...statement, rows, next_until: until };
+}
+
+function noRows({ next_until: nextUntil }) {
+  return html`<p class="quiet">${t(nextUntil ? "statement.none_yet" : "statement.empty")}</p>`;
+}
+
 function hasOpenHolds(account) {
   return account.debits_pending !== "0" || account.credits_pending !== "0";
 }
 
-function olderButton(older) {
-  return html`<p class="actions">
-    <button ?disabled=${older.isBusy} @click=${() => older.load()}>${t("older")}</button>
+function olderButton(statement) {
+  // The page's own copy of the problem is out of sight after a hundred rows.
+  return html`${problemText(statement.problem)}<p class="actions">
+    <button ?disabled=${statement.isBusy} @click=${() => statement.load({ isOlder: true })}>${t("older")}</button>
   </p>`;
 }
 
@@ -212,17 +236,24 @@ function periods(ledger, from, to, choose) {
     ["period.month", firstOfMonth(now), now],
     ["period.last_month", firstOfMonth(endOfLastMonth), endOfLastMonth],
   ];
-  const changed = (event) => {
-    const { from: first, to: last } = event.currentTarget.form.elements;
-    choose(first.value, last.value);
+  const apply = (form, first, last) => {
+    form.reset();
+    choose(first, last);
   };
-  return html`<form class="periods" @submit=${(event) => event.preventDefault()}>
-    ${presets.map(
-      ([key, first, last]) => html`<button type="button" aria-pressed=${first === from && last === to}
-      @click=${() => choose(first, last)}>${t(key)}</button>`,
-    )}
-    <label>${t("from")} <input type="date" name="from" .value=${from} max=${to || now} @change=${changed}></label>
-    <label>${t("to")} <input type="date" name="to" .value=${to} min=${from} max=${now} @change=${changed}></label>
+  const submit = (event) => {
+    event.preventDefault();
+    const form = event.currentTarget;
+    apply(form, form.elements.from.value, form.elements.to.value);
+  };
+  const presetButton = ([key, first, last]) => html`<button type="button" aria-pressed=${first === from && last === to}
+    @click=${(event) => apply(event.currentTarget.form, first, last)}>${t(key)}</button>`;
+  return html`<form class="periods" @submit=${submit}>
+    ${presets.map(presetButton)}
+    <div class="dates">
+      ${dateField(t("from"), "from", from, ledger)}
+      ${dateField(t("to"), "to", to, ledger)}
+      <button>${t("period.apply")}</button>
+    </div>
   </form>`;
 }
 
@@ -242,30 +273,6 @@ function summary({ account, opening, closing }, saving) {
     ${saving.value?.isCut ? html`<p class="note">${rich(t("csv_cut", { count: rowsMax }))}</p>` : nothing}`;
 }
 
-/** Renders the statement's rows, grouped by day. */
-function table({ account, rows }) {
-  const { ledger } = account;
-  const days = [];
-  for (const row of rows) {
-    const name = day(row.transfer.timestamp, ledger);
-    if (days.at(-1)?.name !== name) days.push({ name, rows: [] });
-    days.at(-1).rows.push(row);
-  }
-  return html`<table class="statement">
-    <thead><tr>
-      <th scope="col">${t("time")}</th><th scope="col">${t("what")}</th>
-      <th scope="col" class="number">${t("amount")} ${currency(ledger)}</th>
-      <th scope="col" class="number">${t("balance")}</th>
-    </tr></thead>
-    ${days.map(
-      ({ name, rows: movements }) => html`<tbody>
-      <tr class="day"><th scope="rowgroup" colspan="4">${name}</th></tr>
-      ${movements.map((row) => movement(account, row))}
-    </tbody>`,
-    )}
-  </table>`;
-}
-
 /** Renders a transfer as the account `id` sees it: its purpose, the other account, its transaction and texts. */
 function description(id, transfer) {
   const isDebited = transfer.debit_account_id === id;
@@ -277,22 +284,22 @@ function description(id, transfer) {
   return html`${link} <span class="party">${side} ${other}</span>${transactionLine(transfer)}${texts(transfer)}`;
 }
 
-/** Renders a statement's amount cell. A payment of 0 is a note, such as a decline, and must not look like money. */
-function amountCell(account, transfer) {
-  if (controlOf(transfer)) return html`<td></td>`;
-  if (transfer.amount === "0") return html`<td class="number unmoved">${t("total.none")}</td>`;
-  const isOut = isOutgoing(account, transfer);
-  const sum = `${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}`;
-  return html`<td class="number ${isOut ? "out" : "in"}">${sum}</td>`;
-}
-
-function movement(account, { transfer, balance_after: balance }) {
-  return html`<tr>
-    <td class="quiet">${time(transfer.timestamp)}</td>
+/** Renders the period's transfers of 0, such as freezes and the notes of declines. A statement has no line for them. */
+function notesSection(notes, account) {
+  const transfers = notes.value?.transfers ?? [];
+  if (!transfers.length) return problemText(notes.problem);
+  const row = (transfer) => html`<tr>
+    <td class="quiet">${bookTime(milliseconds(transfer.timestamp), account.ledger).join(" ")}</td>
     <td>${description(account.id, transfer)}</td>
-    ${amountCell(account, transfer)}
-    <td class="number">${money(shownBalance(balance, account.code, account.ledger), transfer.ledger)}</td>
   </tr>`;
+  return html`<details class="notes" ?open=${transfers.length <= OPEN_NOTES_MAX}>
+    <summary>${t("notes", { count: transfers.length })}</summary>
+    <table>
+      <thead><tr><th scope="col">${t("time")}</th><th scope="col">${t("what")}</th></tr></thead>
+      <tbody>${transfers.map(row)}</tbody>
+    </table>
+    ${notes.value.may_have_older ? html`<p class="quiet">${t("notes.older")}</p>` : nothing}
+  </details>`;
 }
 
 /** Renders the account's open holds, and a note if the server may have left older holds out. */
@@ -306,7 +313,7 @@ function openHolds(holds, account) {
 }
 
 function holdsTable(account, holds) {
-  return html`<table>
+  return html`<table class="holds">
     <thead><tr>
       <th scope="col" class="wide">${t("since")}</th>
       <th scope="col">${t("what")}</th><th scope="col">${t("until")}</th>

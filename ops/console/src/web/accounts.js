@@ -1,7 +1,7 @@
 /** The list of accounts, by ledger and kind, in the order in which they were opened. */
 
 import { html, nothing } from "./lit-html.js";
-import { accountKind, accountName, dateTime, ledgerName, shownBalance, t } from "./format.js";
+import { accountCodes, accountKind, accountName, dateTime, ledgerName, shownBalance, t } from "./format.js";
 import {
   accountLink,
   address,
@@ -29,12 +29,25 @@ export function accountsPage(page) {
     html`<button ?disabled=${list.isBusy} @click=${() => list.load(value)}>${t("more")}</button>`;
   const view = (value) => html`
     ${staleness(value.read_at, dateTime(value.read_at.at_ms))}
+    <p class="current">${t("accounts.current", { time: dateTime(value.read_at.at_ms) })}</p>
     ${value.accounts.length ? accountsTable(value.accounts) : html`<p class="quiet">${t("accounts.none")}</p>`}
     ${value.next_after ? html`<p class="actions">${moreButton(value)}</p>` : nothing}`;
   return () => html`
     <h1>${t("accounts")}${code ? `: ${accountKind(code, ledger)}` : ""}</h1>
     ${ledgerChoice(page, ledger, (chosen) => page.go(address("/accounts", { ledger: chosen })))}
+    ${kindChoice(ledger, code ?? "", (chosen) => page.go(address("/accounts", { ledger, code: chosen })))}
     ${shown(list, view)}`;
+}
+
+/** Renders a button for each declared kind of account, and a field for any other code. The code "" selects all. */
+function kindChoice(ledger, code, choose) {
+  const button = (each) => html`<button type="button" aria-pressed=${each === code}
+    @click=${() => choose(each)}>${each ? accountKind(each, ledger) : t("kind.all")}</button>`;
+  return html`<div class="periods" role="group" aria-label=${t("kind")}>
+    ${["", ...accountCodes(ledger)].map(button)}
+    <label>${t("code_filter")} <input type="number" min="1" max="65535" .value=${code}
+      @change=${(event) => event.target.reportValidity() && choose(event.target.value)}></label>
+  </div>`;
 }
 
 export function accountsTable(accounts) {

@@ -2,7 +2,7 @@
 
 import { html, nothing, render } from "./lit-html.js";
 import { call, hasToken, setToken } from "./api.js";
-import { addAccountNames, clearAccountNames, language, setLanguage, setLedgers, t } from "./format.js";
+import { addAccountNames, language, setAccountNames, setLanguage, setLedgers, t } from "./format.js";
 import { problemText, rich } from "./parts.js";
 import { beginSignIn, finishSignIn, isBackFromProvider, signOut } from "./sign-in.js";
 import { accountPage } from "./account.js";
@@ -15,6 +15,7 @@ import { statusPage } from "./status.js";
 import { transactionPage } from "./transaction.js";
 import { transferPage } from "./transfer.js";
 import { trialBalancePage } from "./trial-balance.js";
+import { currentVisit, forgetVisits } from "./visits.js";
 
 /**
  * The pages. `open` takes a context, and returns the function that renders the page. `may` names the permission that
@@ -60,23 +61,26 @@ function update() {
 /**
  * Closes the shown page, and opens the page of the current address. An unknown or forbidden address opens the search
  * page, or the status for a role that reads no ledger. The page gets a context: its parameters, a signal that ends with
- * it, and ways to change what is shown.
+ * it, and ways to change what is shown. What the page stores in `kept` is there again after Back or Forward.
  */
-function open() {
+function open(initiallyKept = {}) {
   pageLifetime.abort();
   pageLifetime = new AbortController();
-  const path = decodeURIComponent(location.pathname);
+  const path = decodedPath();
   const allowed = PAGES.filter((page) => !page.may || session.may[page.may]);
   const fallback = allowed.find((page) => page.open === findPage) ?? allowed[0];
   const found = allowed.find((page) => page.path.test(path)) ?? fallback;
 
   const { signal } = pageLifetime;
-  clearAccountNames();
+  const { kept, accountNames } = currentVisit();
+  Object.assign(kept, initiallyKept);
+  setAccountNames(accountNames);
   refreshLedgers(signal);
   const context = {
     parameter: found.path.exec(path)?.[1] ?? "",
     query: new URLSearchParams(location.search),
     may: session.may,
+    kept,
     signal,
     call: (apiPath, options) => callInSession(apiPath, { signal, ...options }),
     update: () => {
@@ -97,6 +101,15 @@ function open() {
   update();
 }
 
+/** Returns the path of the current address. A path with a stray percent sign, as in `/find/100%`, is taken as typed. */
+function decodedPath() {
+  try {
+    return decodeURIComponent(location.pathname);
+  } catch {
+    return location.pathname;
+  }
+}
+
 /** Reads the declarations again, so that a change shows without a reload, which would end the session. */
 async function refreshLedgers(signal) {
   try {
@@ -107,15 +120,18 @@ async function refreshLedgers(signal) {
   }
 }
 
-/** Navigates to an address. With `replace` it redirects: the address takes the current one's place in the history. */
-function go(address, { replace = false } = {}) {
+/**
+ * Navigates to an address. With `replace` it redirects: the address takes the current one's place in the history. The
+ * new page finds the fields of `kept` in its context.
+ */
+function go(address, { replace = false, kept } = {}) {
   if (replace) {
     history.replaceState(null, "", address);
-    open();
+    open(kept);
     return;
   }
   history.pushState(null, "", address);
-  open();
+  open(kept);
   scrollTo(0, 0);
   // A screen reader then begins at the new page's content.
   document.querySelector("main").focus({ preventScroll: true });
@@ -137,6 +153,7 @@ async function callInSession(path, options) {
 async function askToSignIn(why) {
   pageLifetime.abort();
   setToken("");
+  forgetVisits();
   session = undefined;
   person = undefined;
   document.title = "Jangbu";
@@ -230,7 +247,14 @@ function showSignInFailure(failure) {
 function tokenForm() {
   const submit = (event) => {
     event.preventDefault();
-    setToken(event.target.elements.token.value);
+    const token = event.target.elements.token.value.trim();
+    // Every token is printable ASCII. A browser can't even send most other characters in a header.
+    if (!/^[!-~]+$/.test(token)) {
+      notice = { key: "token.malformed" };
+      update();
+      return;
+    }
+    setToken(token);
     openSession();
   };
   return html`<p>${t("token.why")}</p>

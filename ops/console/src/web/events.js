@@ -3,6 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import {
   controlOf,
+  coversRefund,
   decimals,
   isRefund,
   parseAmount,
@@ -135,7 +136,7 @@ function table(rows) {
 }
 
 function eventRow({ timestamp, type, transfer }) {
-  const isPurposeEnough = controlOf(transfer) || isRefund(transfer);
+  const isPurposeEnough = controlOf(transfer) || isRefund(transfer) || coversRefund(transfer);
   return html`<tr>
     <td class="quiet">${time(timestamp)}</td>
     <td>${transferLink(transfer.id, purpose(transfer))}

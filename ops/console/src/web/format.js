@@ -14,7 +14,7 @@ const LANGUAGE_STORAGE_KEY = "jangbu.language";
 /** The declared ledgers that the user may see, by number. */
 let ledgers = {};
 /** The labels or names of the accounts in the shown page's responses, by id. */
-const accountNames = new Map();
+let accountNames = new Map();
 
 export function setLedgers(read) {
   ledgers = read;
@@ -24,8 +24,9 @@ export function addAccountNames(names) {
   for (const [id, name] of Object.entries(names)) accountNames.set(id, name);
 }
 
-export function clearAccountNames() {
-  accountNames.clear();
+/** Selects the map that holds the names of the shown page. */
+export function setAccountNames(names) {
+  accountNames = names;
 }
 
 // --- language
@@ -86,6 +87,11 @@ export function accountKind(code, ledger) {
   return ledgers[ledger]?.account_kinds[code] ?? t("code", { code });
 }
 
+/** Returns the codes of the kinds of account that a ledger declares. */
+export function accountCodes(ledger) {
+  return Object.keys(ledgers[ledger]?.account_kinds ?? {});
+}
+
 export function transferKind({ code, ledger }) {
   return ledgers[ledger]?.transfer_kinds[code] ?? t("code", { code });
 }
@@ -97,6 +103,11 @@ export function controlOf({ flags }) {
 
 export function isRefund({ flags }) {
   return flags.includes("refund");
+}
+
+/** Returns whether a transfer is the leg by which the `paid_by` account of a refund pays the refunded item's payee. */
+export function coversRefund(transfer) {
+  return transfer.leg?.step === "refund" && transfer.leg.role === "split" && !isRefund(transfer);
 }
 
 /** Returns whether a created transfer changes posted balances. Holds, voids and control transfers don't. */
@@ -118,6 +129,7 @@ export function purpose(transfer) {
   }
   if (control) return t(`control.${control}`, { limit: money(transfer.limit ?? "0", transfer.ledger) });
   const kind = transferKind(transfer);
+  if (coversRefund(transfer)) return `${t("refund.cover")}: ${kind}`;
   return isRefund(transfer) ? `${t("refund")}: ${kind}` : kind;
 }
 
@@ -213,19 +225,19 @@ function booksZone(ledger) {
   return distinct.length === 1 ? distinct[0] : "UTC";
 }
 
-/** Returns the sentence that says in which time zones days and times are shown. */
-export function zones(ledger) {
+/** Returns the sentence that names the time zones of days and times. If they differ, it uses the message `key`. */
+export function zones(ledger, key = "zones_two") {
   const days = booksZone(ledger);
   const times = readerZone;
-  return days === times ? t("zone_one", { days }) : t("zones_two", { days, times });
+  return days === times ? t("zone_one", { days }) : t(key, { days, times });
 }
 
 const formats = new Map();
 
-/** Returns a cached date formatter for the current language. */
-function format(timeZone, options) {
-  const key = language + timeZone + JSON.stringify(options);
-  if (!formats.has(key)) formats.set(key, new Intl.DateTimeFormat(language, { timeZone, ...options }));
+/** Returns a cached date formatter, by default for the current language. */
+function format(timeZone, options, locale = language) {
+  const key = locale + timeZone + JSON.stringify(options);
+  if (!formats.has(key)) formats.set(key, new Intl.DateTimeFormat(locale, { timeZone, ...options }));
   return formats.get(key);
 }
 
@@ -258,13 +270,8 @@ export function day(timestamp, ledger) {
 
 /** Returns the date and the time of day in the ledger's zone: `["2026-12-24", "14:03:22"]`. */
 export function bookTime(ms, ledger) {
-  const parts = new Intl.DateTimeFormat("en", {
-    timeZone: booksZone(ledger),
-    year: "numeric",
-    month: "2-digit",
-    day: "2-digit",
-    ...TIME,
-  }).formatToParts(ms);
+  const options = { year: "numeric", month: "2-digit", day: "2-digit", ...TIME };
+  const parts = format(booksZone(ledger), options, "en").formatToParts(ms);
   const part = (type) => parts.find((found) => found.type === type).value;
   return [`${part("year")}-${part("month")}-${part("day")}`, `${part("hour")}:${part("minute")}:${part("second")}`];
 }

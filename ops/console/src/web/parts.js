@@ -11,6 +11,7 @@ import {
   namedLedgers,
   shortId,
   t,
+  today,
   uuid,
   validDate,
 } from "./format.js";
@@ -25,16 +26,17 @@ const STALE_MS = 5000;
  * Returns the state of data that a page loads. `state.load()` calls `read`, and renders the page before and after.
  *
  * `state.value` is the last result, and is kept while a later load runs or fails. `state.problem` is the error of the
- * last load, if that failed.
+ * last load, if that failed. With `keptAs`, the last result is stored under that name, and survives Back and Forward.
  */
-export function reading(page, read) {
-  const state = { value: undefined, problem: undefined, isBusy: false };
+export function reading(page, read, { keptAs } = {}) {
+  const state = { value: keptAs && page.kept[keptAs], problem: undefined, isBusy: false };
   state.load = async (...parameters) => {
     state.isBusy = true;
     page.update();
     try {
       state.value = await read(...parameters);
       state.problem = undefined;
+      if (keptAs) page.kept[keptAs] = state.value;
     } catch (problem) {
       if (page.signal.aborted) return;
       state.problem = problem;
@@ -72,6 +74,16 @@ export function problemText(problem) {
 export function ignoredDates(page, ...names) {
   const ignored = names.map((name) => page.query.get(name)).filter((text) => text && !validDate(text));
   return ignored.map((text) => html`<p class="note bad" role="status">${t("period.invalid", { text })}</p>`);
+}
+
+/**
+ * Renders a date field that accepts no future day. Its form must apply the date on `submit`, because a browser reports
+ * a `change` for each digit of the year. The form's `reset` discards a date that was typed but not applied.
+ */
+export function dateField(label, name, date, ledger, { isRequired = false } = {}) {
+  return html`<label>${label}
+    <input type="date" name=${name} value=${date} min="1970-01-03" max=${today(ledger)}
+      ?required=${isRequired}></label>`;
 }
 
 /** Renders text in which backticks enclose code. */

@@ -4,13 +4,13 @@ import {
   accountName,
   bookTime,
   currency,
-  isOutgoing,
   milliseconds,
   plainAmount,
-  purpose,
   shownBalance,
   t,
+  transferKind,
 } from "./format.js";
+import { lineLabel, shownChange } from "./lines.js";
 
 /** The number of rows after which a file is cut. A spreadsheet takes a million; for more there is `jangbu export`. */
 export const rowsMax = 500_000;
@@ -50,6 +50,8 @@ const COLUMNS = [
   "memo",
   "party_reference",
   "transaction",
+  "refund",
+  "by_kind",
 ];
 
 /**
@@ -62,24 +64,29 @@ export function sheet({ account, rows, opening, closing }, from, to) {
     balance: sum === null ? "" : numberCell(plainAmount(shownBalance(sum, code, ledger), ledger)),
     currency: textCell(currency(ledger)),
   });
-  const movement = ({ transfer, balance_after: after }) => {
-    const isDebited = transfer.debit_account_id === account.id;
-    const other = isDebited ? transfer.credit_account_id : transfer.debit_account_id;
-    const otherReference = isDebited ? transfer.credit_account_reference : transfer.debit_account_reference;
-    const [date, time] = bookTime(milliseconds(transfer.timestamp), ledger);
+  const kindAmount = (kind) => {
+    const name = transferKind({ code: kind.code, ledger });
+    return `${name} ${plainAmount(String(shownChange(kind, account)), ledger)}`;
+  };
+  const movement = (row) => {
+    const [date, time] = bookTime(milliseconds(row.timestamp), ledger);
+    const change = shownChange(row, account);
+    const magnitude = change < 0n ? -change : change;
     return {
       date,
       time,
-      kind: textCell(purpose(transfer)),
-      party: numberCell(other),
-      party_name: textCell(accountName(other) ?? ""),
-      [isOutgoing(account, transfer) ? "out" : "in"]: numberCell(plainAmount(transfer.amount, ledger)),
-      ...balance(after),
-      transfer: numberCell(transfer.id),
-      reference: textCell(transfer.reference),
-      memo: textCell(transfer.memo),
-      party_reference: textCell(otherReference ?? ""),
-      transaction: textCell(transfer.leg?.transaction_id ?? ""),
+      kind: textCell(lineLabel(row, ledger)),
+      party: numberCell(row.counterparty_id),
+      party_name: textCell(accountName(row.counterparty_id) ?? ""),
+      [change < 0n ? "out" : "in"]: numberCell(plainAmount(String(magnitude), ledger)),
+      ...balance(row.balance_after),
+      transfer: numberCell(row.transfer_id ?? ""),
+      reference: textCell(row.reference),
+      memo: textCell(row.memo),
+      party_reference: textCell(row.counterparty_reference ?? ""),
+      transaction: textCell(row.transaction_id ?? ""),
+      refund: textCell(row.refund_id ?? ""),
+      by_kind: textCell(row.by_kind.map(kindAmount).join(" | ")),
     };
   };
   const records = [

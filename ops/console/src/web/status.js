@@ -20,6 +20,7 @@ export function statusPage(page) {
 /** Renders the cluster's status: the headline, its problems, four charts, the nodes, and the totals. */
 function view(status) {
   const { style, key } = verdict(status);
+  const hasRates = status.has_rates && status.quorum_margin !== null;
   const isTurnedAway = status.points.some((point) => point.turned_away_per_second > 0);
   // Problems come above the charts if they explain a bad headline, and below the charts otherwise.
   const above = style === "well" ? [] : status.wrong;
@@ -33,7 +34,7 @@ function view(status) {
     <div class="tiles">
       ${tile(
         t("paid"),
-        rate(status.has_rates ? status.events_per_second : null),
+        rate(hasRates ? status.events_per_second : null),
         t("per_second"),
         line(status.points, (point) => point.paid_per_second, rate),
       )}
@@ -61,9 +62,9 @@ function view(status) {
     <h2>${t("nodes")}</h2>
     ${nodes(status)}
     <p class="quiet">${t("totals", {
-      accounts: group(status.accounts_count),
-      events: group(status.events_count),
-      holds: group(status.holds_open_count),
+      accounts: count(status.accounts_count),
+      events: count(status.events_count),
+      holds: count(status.holds_open_count),
     })} ${backup(status)}</p>
     <p class="quiet">${t("as_of", { time: dateTime(status.at_ms) })}</p>`;
 }
@@ -102,10 +103,19 @@ function notices(problems) {
 
 /** Returns the detail for problems of one kind: the least that any node has left, or else each node's reason. */
 function commonDetail(problems) {
+  const causes = problems.flatMap((problem) => problem.causes ?? []);
+  if (causes.length) return causes.map(causeText).join(" ");
   const details = new Set(problems.map((problem) => problem.detail));
   if (details.size === 1) return problems[0].detail;
   if (["disk_filling", "certificate_ends"].includes(problems[0].kind)) return Math.min(...details);
   return problems.map(({ node, detail }) => `${detail} (${t("node")} ${node})`).join("; ");
+}
+
+/** Returns the sentences that explain a cause (causes.rs). A newer node may report an outcome that has no message. */
+function causeText(cause) {
+  if (cause.kind !== "writes_failing") return t(`cause.${cause.kind}`, cause);
+  const key = `cause.outcome.${cause.outcome}`;
+  return `${t("cause.writes_failing", cause)} ${t(hasMessage(key) ? key : "cause.outcome.other")}`;
 }
 
 function notice(problems) {
@@ -116,7 +126,7 @@ function notice(problems) {
   const link = html`<a href="/runbook/${page}">${t("runbook")}<span class="hidden">: ${page}</span></a>`;
   return html`<section class="problem ${critical ? "bad" : ""}">
     <h2>${t(`problem.${kind}.${isPlural ? "title_many" : "title"}`, values)}</h2>
-    <p>${t(`problem.${kind}.effect`, values)}</p>
+    <p>${rich(t(`problem.${kind}.effect`, values))}</p>
     <p>${rich(t(`problem.${kind}.do`, values))} ${page ? link : nothing}</p>
   </section>`;
 }
@@ -155,6 +165,10 @@ function nodeRow(node, leader) {
     <td class="number wide">${duration(node.log_sync_p99_seconds)}</td>
     <td class="number wide">${percent(node.disk_free_share)}</td>
   </tr>`;
+}
+
+function count(number) {
+  return number === null ? t("unknown") : group(number);
 }
 
 function percent(share) {

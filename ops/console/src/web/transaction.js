@@ -1,7 +1,7 @@
 /** A transaction: its state, what can still be refunded, who got how much, and its steps in order. */
 
 import { html, nothing } from "./lit-html.js";
-import { booking, netTotal, payersTotals, shares, sum, totalLine } from "./flows.js";
+import { booking, byPayer, payersTotals, repaidTotals, shares, sum, totalLine } from "./flows.js";
 import {
   dateTime,
   isDebitSide,
@@ -49,25 +49,28 @@ export function transactionPage(page) {
   };
 }
 
-/** Returns the totals of a posted transaction. If it is cut, refunds are missing, so only `total` may be shown. */
+/**
+ * Returns the totals of each group of payers of a posted transaction. If it is cut, refunds are missing, so only
+ * `total` may be shown.
+ */
 function totals({ steps }) {
-  return payersTotals(steps.flatMap((step) => step.legs));
+  return payersTotals(steps.flatMap((step) => step.legs).filter(movesMoney));
 }
 
 /** Returns the CSS class and the message key of the headline that says what became of a transaction. */
 function outcome(transaction) {
   const { refusal, state } = transaction;
-  if (refusal) return { style: "bad", key: "fate.refused" };
+  if (refusal) return { style: "bad", key: state === "voided" ? "transaction.refused_voided" : "fate.refused" };
   if (state !== "posted") return { style: state === "held" ? "held" : "", key: `transaction.${state}` };
   if (transaction.is_cut) return { style: "", key: "transaction.many_refunds" };
-  const { total, refunded, rest } = totals(transaction);
-  if (total === 0n) return { style: "", key: "fate.zero" };
-  if (refunded === 0n) return { style: "well", key: "fate.paid" };
-  return { style: "", key: rest === 0n ? "fate.refunded" : "fate.refunded_part" };
+  const groups = totals(transaction);
+  if (groups.every(({ total }) => total === 0n)) return { style: "", key: "fate.zero" };
+  if (groups.every(({ refunded }) => refunded === 0n)) return { style: "well", key: "fate.paid" };
+  return { style: "", key: groups.every(({ rest }) => rest === 0n) ? "fate.refunded" : "fate.refunded_part" };
 }
 
 function view(transaction) {
-  const { ledger, transaction_id: id, refusal, read_at: readAt } = transaction;
+  const { ledger, transaction_id: id, state, refusal, read_at: readAt } = transaction;
   const { style, key } = outcome(transaction);
   return html`
     <div class="verdict ${style}">
@@ -75,7 +78,8 @@ function view(transaction) {
       <p>${t("transaction")} <code>${id}</code> <span class="quiet">${ledgerName(ledger)}</span></p>
     </div>
     ${staleness(readAt, dateTime(readAt.at_ms))}
-    ${refusal ? refused(transaction) : booked(transaction)}`;
+    ${refusal ? refused(transaction) : nothing}
+    ${state ? booked(transaction) : nothing}`;
 }
 
 function refused(transaction) {
@@ -92,39 +96,44 @@ function refused(transaction) {
     ])}`;
 }
 
-/** Renders when a step was refused, the account's value without and with the step, and the limit. */
+/**
+ * Renders when a step was refused, the account's value without and with the step, and the limit. The ledger stops at
+ * the first leg that fails, so a refusal that names an item counts only the items up to that one.
+ */
 function breach({ ledger, refusal, accountCode }) {
   const key = BREACH_MESSAGES[refusal.cause];
   const isNegated = isDebitSide(accountCode, ledger) && key in NEGATED_MESSAGES;
+  const shownKey = isNegated ? NEGATED_MESSAGES[key] : key;
   const shownAmount = (number) => amount(isNegated ? -BigInt(number) : number, ledger);
-  return messageParts(isNegated ? NEGATED_MESSAGES[key] : key, {
+  const namesItem = refusal.item !== undefined;
+  const sentences = messageParts(shownKey, {
+    counted: namesItem ? t("breach.up_to_item", { item: refusal.item || t("item.unnamed") }) : t("breach.whole"),
     when: dateTime(milliseconds(refusal.timestamp)),
     account: accountLink(refusal.account_id, refusal.account_reference),
     before: shownAmount(refusal.before),
     after: shownAmount(refusal.after),
     limit: shownAmount(refusal.limit),
   });
+  return html`${sentences} ${namesItem ? t("breach.later_items") : nothing}`;
 }
 
 function booked(transaction) {
-  const { state, items, steps, is_cut: isCut } = transaction;
+  const { state, steps, is_cut: isCut } = transaction;
   if (!steps.length) return html`<p>${t("transaction.voided_first")}</p>`;
   return html`
     <div class="figures">${state === "posted" ? paidFigures(transaction) : heldFigures(transaction)}</div>
     ${isCut ? html`<p class="note">${t("transaction.cut")}</p>` : shares(steps.flatMap((step) => step.legs))}
-    ${state === "posted" && (items.length > 1 || isCut) ? itemsTable(transaction) : nothing}
+    ${state === "posted" ? itemsTable(transaction) : nothing}
     <h2>${t("steps")}</h2>
     ${steps.map(stepView)}`;
 }
 
 function paidFigures(transaction) {
-  const { total, refunded, rest } = totals(transaction);
-  const paid = [t("sum.paid"), amount(total, transaction.ledger)];
-  if (transaction.is_cut) return facts([paid]);
-  return facts([
-    paid,
-    [t("sum.refunded"), amount(refunded, transaction.ledger)],
-    [t("sum.refundable"), amount(rest, transaction.ledger)],
+  const { ledger, is_cut: isCut } = transaction;
+  return figures(totals(transaction), ({ total, refunded, rest }) => [
+    [t("sum.paid"), amount(total, ledger)],
+    [t("sum.refunded"), isCut ? nothing : amount(refunded, ledger)],
+    [t("sum.refundable"), isCut ? nothing : amount(rest, ledger)],
   ]);
 }
 
@@ -133,15 +142,22 @@ function heldFigures(transaction) {
   const { ledger, state, steps } = transaction;
   const { timestamp, timeout } = steps[0].legs[0];
   const until = timeout ? dateTime(milliseconds(timestamp) + timeout * 1000) : t("no_end");
-  return facts([
-    [t(state === "held" ? "held" : "sum.released"), amount(netTotal(steps[0].legs), ledger)],
+  return figures(payersTotals(steps[0].legs), ({ total }) => [
+    [t(state === "held" ? "held" : "sum.released"), amount(total, ledger)],
     [t("until"), state === "voided" ? "" : html`<span class="date">${until}</span>`],
   ]);
 }
 
+/** Renders the figures of each group of payers. `rows` returns a group's rows for `facts`. */
+function figures(groups, rows) {
+  return html`${groups.length > 1 ? html`<p class="quiet">${t("payers.apart")}</p>` : nothing}
+    ${byPayer(groups, (group) => facts(rows(group)))}`;
+}
+
 function itemsTable(transaction) {
   const { ledger, items } = transaction;
-  const exceedsTotal = sum(items.map((item) => item.amount)) > totals(transaction).total;
+  const paidInAll = sum(totals(transaction).map((group) => group.total));
+  const exceedsTotal = sum(items.map((item) => item.amount)) > paidInAll;
   const row = (item) => html`<tr>
     <th scope="row" class="text">${item.name || t("item.unnamed")}</th>
     <td class="number wide">${money(item.amount, ledger)}</td>
@@ -164,7 +180,8 @@ function itemsTable(transaction) {
 export function stepTotal(legs) {
   const { step } = legs[0].leg;
   const counted = step === "capture" ? legs.filter(movesMoney) : legs;
-  return totalLine(`total.${step}`, netTotal(counted), legs[0].ledger);
+  const groups = step === "refund" ? repaidTotals(counted) : payersTotals(counted);
+  return byPayer(groups, ({ total }) => totalLine(`total.${step}`, total, legs[0].ledger));
 }
 
 function stepView({ step, refund_id: refundId, legs }, index) {
@@ -183,11 +200,12 @@ function stepView({ step, refund_id: refundId, legs }, index) {
 export function transactionsTable(transactions) {
   const row = (transaction) => {
     const { ledger, transaction_id: id, state, is_cut: isCut } = transaction;
+    const hasAmount = state === "posted" && !isCut;
     return html`<tr>
       <td><a class="text" href=${transactionAddress(ledger, id)}>${id}</a>
         <div class="quiet">${ledgerName(ledger)}</div></td>
       <td>${t(outcome(transaction).key)}</td>
-      <td class="number">${state === "posted" && !isCut ? amount(totals(transaction).rest, ledger) : "–"}</td>
+      <td class="number">${hasAmount ? byPayer(totals(transaction), ({ rest }) => amount(rest, ledger)) : "–"}</td>
     </tr>`;
   };
   return html`<h2>${t("transactions")}</h2>

@@ -4,8 +4,11 @@ import { html, nothing } from "./lit-html.js";
 import { booking, chainTotal } from "./flows.js";
 import {
   controlOf,
+  coversRefund,
   dateTime,
+  isDebitSide,
   ledgerName,
+  messageParts,
   milliseconds,
   money,
   parseId,
@@ -55,6 +58,7 @@ export function transferPage(page) {
 /** Returns the CSS class and the message key of the headline that says what became of a created transfer. */
 function outcome({ transfer, hold, resolves, refunded }) {
   if (transfer.flags.includes("refund")) return { style: "well", key: "fate.refund" };
+  if (coversRefund(transfer)) return { style: "", key: "fate.refund_cover" };
   if (refunded !== "0") {
     const paid = (hold?.by ?? transfer).amount;
     return { style: "", key: refunded === paid ? "fate.refunded" : "fate.refunded_part" };
@@ -203,6 +207,7 @@ function refusal(details) {
     ${chainCause(details)}
     <p>${t(isFinal ? "refusal.final" : "refusal.not_final")}</p>
     ${showsAmount ? balancesTable(transfer, sides, [{ key: "refusal.balance", field: "balance_after" }]) : nothing}
+    ${showsAmount ? heldAtRefusal(details) : nothing}
     ${chain.length > 1 ? refusedChain(id, chain) : nothing}
     <h2>${t("details")}</h2>
     ${facts([
@@ -213,6 +218,24 @@ function refusal(details) {
       [t("refusal.status"), html`<code>${refused}</code>`],
       ...idFacts(id),
     ])}`;
+}
+
+/** Renders the holds that counted against the limit at which a transfer was refused, and the balance with them. */
+function heldAtRefusal({ transfer, refused, sides }) {
+  if (!["exceeds_credits", "exceeds_debits"].includes(refused)) return nothing;
+  const { ledger } = transfer;
+  const isDebited = refused === "exceeds_credits";
+  const { code, balance_after: balance, held_after: held } = sides[isDebited ? 0 : 1];
+  if (held === null || held === "0") return nothing;
+
+  const balanceWithHolds = isDebited ? BigInt(balance) - BigInt(held) : BigInt(balance) + BigInt(held);
+  const isOutgoing = isDebited !== isDebitSide(code, ledger);
+  const sentence = messageParts(isOutgoing ? "refusal.held_out" : "refusal.held_in", {
+    account: isDebited ? debitLink(transfer) : creditLink(transfer),
+    held: amount(held, ledger),
+    rest: amount(shownBalance(balanceWithHolds, code, ledger), ledger),
+  });
+  return html`<p class="breach">${sentence}</p>`;
 }
 
 /** Renders the sentence that says which transfer posted or voided a hold, and when. */

@@ -18,38 +18,54 @@ import {
   validDate,
   zones,
 } from "./format.js";
-import { address, ALL_LEDGERS, chosenLedger, ignoredDates, ledgerChoice, reading, shown } from "./parts.js";
+import { address, ALL_LEDGERS, chosenLedger, dateField, ignoredDates, ledgerChoice, reading, shown } from "./parts.js";
 
 /** Returns the function that renders the page. The day defaults to yesterday, and only the button starts the sum. */
 export function trialBalancePage(page) {
   const ledger = chosenLedger(page);
-  const date = validDate(page.query.get("day")) || today(ledger, -1);
+  const wantedDate = validDate(page.query.get("day"));
+  const isFuture = wantedDate > today(ledger);
+  const date = wantedDate && !isFuture ? wantedDate : today(ledger, -1);
   // A past day is summed at its last nanosecond. Without `at`, the server sums the current balances.
   const at = date < today(ledger) ? String(dayBegins(date, ledger, 1) - 1n) : "";
-  const sums = reading(page, () => page.call(address("trial-balance", { ledger, at })));
-  const choose = (chosen) => page.go(address("/trial-balance", { ledger, day: date, ...chosen }));
+  const sums = reading(page, () => page.call(address("trial-balance", { ledger, at })), { keptAs: "sums" });
+  const choose = (chosen, kept) => page.go(address("/trial-balance", { ledger, day: date, ...chosen }), { kept });
+  const calculate = (event) => {
+    event.preventDefault();
+    const form = event.currentTarget;
+    const typed = form.elements.day.value;
+    form.reset();
+    if (typed === date && !isFuture) sums.load();
+    else choose({ day: typed }, { isRequested: true });
+  };
+  if (page.kept.isRequested && !sums.value) sums.load();
+
   const presets = [
     ["period.today", today(ledger)],
     ["period.yesterday", today(ledger, -1)],
     ["period.last_month", addDays(firstOfMonth(today(ledger)), -1)],
   ];
-  const presetButton = ([key, preset]) =>
-    html`<button aria-pressed=${preset === date} @click=${() => choose({ day: preset })}>${t(key)}</button>`;
+  const choosePreset = (event, preset) => {
+    event.currentTarget.form.reset();
+    choose({ day: preset });
+  };
+  const presetButton = ([key, preset]) => html`<button type="button" aria-pressed=${preset === date}
+    @click=${(event) => choosePreset(event, preset)}>${t(key)}</button>`;
   return () => html`
     <h1>${t("trial")}</h1>
     <p>${t("trial.how")}</p>
     ${ledgerChoice(page, ledger, (chosen) => choose({ ledger: chosen }))}
     ${ignoredDates(page, "day")}
-    <div class="periods">
-      ${presets.map(presetButton)}
-      <label>${t("csv.date")}
-        <input type="date" .value=${date} max=${today(ledger)}
-          @change=${(event) => choose({ day: event.target.value })}></label>
-    </div>
-    <p class="actions">
-      <button class="primary" ?disabled=${sums.isBusy}
-        @click=${() => sums.load()}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
-    </p>
+    ${isFuture ? html`<p class="note bad" role="status">${t("period.future", { text: wantedDate })}</p>` : nothing}
+    <form @submit=${calculate}>
+      <div class="periods">
+        ${presets.map(presetButton)}
+        ${dateField(t("csv.date"), "day", date, ledger, { isRequired: true })}
+      </div>
+      <p class="actions">
+        <button class="primary" ?disabled=${sums.isBusy}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
+      </p>
+    </form>
     ${sums.value || sums.problem ? shown(sums, (value) => view(value, ledger, Boolean(at))) : nothing}
     <p class="quiet">${zones(ledger)}</p>`;
 }
@@ -61,6 +77,7 @@ function finality(ledger, isClosed) {
 }
 
 function view({ at, codes, ledgers, is_closed: isClosed }, ledger, isPast) {
+  if (!ledgers.length) return html`<p class="note" role="status">${t("trial.empty", { day: day(at, ledger) })}</p>`;
   const isBalanced = ledgers.every((total) => total.balance === "0");
   return html`
     <div class="verdict ${isBalanced ? "well" : "bad"}" role="status">
@@ -69,6 +86,7 @@ function view({ at, codes, ledgers, is_closed: isClosed }, ledger, isPast) {
     </div>
     <p>${t("trial.effective")}</p>
     <p><strong>${finality(ledger, isClosed)}</strong></p>
+    ${isPast ? html`<p class="quiet">${t("trial.links")}</p>` : nothing}
     ${ledgers.map((total) => table(total, codes.filter((kind) => kind.ledger === total.ledger)))}`;
 }
 
