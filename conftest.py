@@ -42,7 +42,7 @@ class Needs:
 CLUSTER = ["jangbu", "jangbud"]
 POSTGRESQL = ["postgres", "openssl", "setpriv"]
 NEEDS = {
-    "clients/python/tests": Needs("python", [], ["openssl"]),
+    "clients/python/tests": Needs("python", CLUSTER, ["openssl"]),
     "examples/marketplace/tests": Needs("marketplace", CLUSTER, POSTGRESQL),
     "ops/deploy/tests": Needs("deploy", [], ["helm"]),
     "ops/migrate/tests": Needs("migration", CLUSTER, [*POSTGRESQL, "pgbouncer"]),

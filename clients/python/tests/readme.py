@@ -1,6 +1,7 @@
 """Runs the `python` blocks of the README and of the page on single transfers as one program.
 
-It then makes the calls that those pages only mention. It uses the cluster that its environment variables name.
+It then makes the calls that those pages only mention. It uses the cluster that its environment variables name, which
+must have the ledger of clients/rust/examples/eur.toml.
 
 python3 tests/readme.py
 """
@@ -10,30 +11,38 @@ from datetime import datetime, timezone
 from pathlib import Path
 from unittest import TestCase
 
-from jangbu import Condition, Item, Refused, Source, StepRefused, Steps, Transfer
+from jangbu import Account, Condition, Item, Refused, StepRefused, Steps, Transfer
 
 library = Path(__file__).parent.parent
 program = {}
-for page in (library / "README.md", library / "../../docs/reference/library-transfers.md"):
+
+
+def run_blocks(page: Path) -> None:
     text = page.read_text("utf-8")
     for block in re.finditer(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
         # Blank lines in the place of the prose give a traceback the page's line numbers.
         source = "\n" * text.count("\n", 0, block.start(1)) + block[1]
         exec(compile(source, str(page), "exec"), program)  # noqa: S102 (running the page's code is the test)
 
-# A node's refusal has its status and its advice once.
+
+run_blocks(library / "README.md")
 client = program["client"]
+client.create_accounts([Account(id, ledger=700, code=1) for id in (1, 2, 3)])
+run_blocks(library / "../../docs/reference/library-transfers.md")
+
+# A node's refusal has its status and its advice once.
 with TestCase().assertRaisesRegex(Refused, r"^refused \(exceeds_refundable_amount\): [a-z ]+; the amount[^;]+$"):
     client.create_transfer(Transfer(client.next_id(), flags=["refund"], original_id=program["post"], amount=1))
 assert "a new limit" in str(Refused("exceeds_credits", ""))
 
-orders, wallet, shop = program["orders"], program["wallet"], program["shop"]
-coffee = [Item(amount=400, code=3, sources=[Source(wallet)], to=shop)]
+eur = program["eur"]
+wallet = eur.account("wallet:pia").id
+coffee = [Item(amount=400, sources=["wallet:pia"], to="restaurant:luigi")]
 with TestCase().assertRaisesRegex(StepRefused, "below_min_balance"):
-    orders.hold(f"coffee:{wallet}", coffee, conditions=[Condition(wallet, min_balance=3301)])
-orders.hold(f"coffee:{wallet}", coffee, attempt=2, conditions=[Condition.unchanged(client.get_account(wallet))])
-steps = Steps(700)
-client.together(steps.void(f"coffee:{wallet}"), steps.hold(f"coffee:{wallet}:2", coffee))
+    eur.hold("order:22", coffee, conditions=[Condition("wallet:pia", min_balance=3301)])
+eur.hold("order:22", coffee, attempt=2, conditions=[Condition.unchanged(eur.account("wallet:pia"))])
+steps = Steps("eur")
+client.together(steps.void("order:22"), steps.hold("order:23", coffee))
 
 assert client.get_account(wallet).to_json()["id"] == str(wallet)
 assert client.get_balance_at(wallet, datetime(2020, 1, 1, tzinfo=timezone.utc)) is None

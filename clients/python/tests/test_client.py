@@ -108,7 +108,8 @@ class Client(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(self.requests, ["PUT /v1/transfers/1", "POST /v1/transfers 2 4"])
 
     async def test_callers_that_share_a_response_share_their_next_request(self):
-        client = self.start(jangbu.AsyncClient, [{"steps": [{"status": "created"}] * 64}] * 2)
+        answers = [{"steps": [{"status": "created", "state": state}] * 64} for state in ("held", "posted")]
+        client = self.start(jangbu.AsyncClient, answers)
         self.gate.set()
         orders = client.transactions(700)
 

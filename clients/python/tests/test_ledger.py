@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 import jangbu
 from jangbu import Item, Ledger, Source, Split
-from jangbu.pytest_plugin import LedgerFactory
+
+if TYPE_CHECKING:
+    from jangbu.pytest_plugin import LedgerFactory
 
 pytest_plugins = ["jangbu.pytest_plugin"]
 

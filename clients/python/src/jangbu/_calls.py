@@ -123,10 +123,15 @@ class Call(Generic[T]):
             return CallClass.URGENT_WRITES
         return CallClass.NEW_WRITES if self.is_write else CallClass.OTHER_CALLS
 
-    def id_in_path(self) -> str | None:
-        """Returns the id in the path, which each error of a node names."""
+    def is_subject_of(self, problem: Body) -> bool:
+        """Returns whether a node's error names the id and the transaction in this call's path."""
+        if problem.get("transaction_id") != self.transaction_id:
+            return False
+        # An error of a statement has the account's id only if the account wasn't found.
+        if of_statement := re.match(r"/v1/ledgers/\w+/accounts/(\d+)/statement", self.path):
+            return problem.get("id") in (None, of_statement[1])
         found = re.match(r"/v1/(?:accounts|transfers)/(\d+)", self.path)
-        return found[1] if found else None
+        return problem.get("id") == (found[1] if found else None)
 
 
 def _join_transfers(calls: Sequence[Call[Any]], _read: str) -> Call[list[Any]]:

@@ -338,7 +338,7 @@ def _outcome(node: Node, call: Call[Any], status: int, content_type: str, conten
         return call.parse({**body, "status": body["reason"]})
     if call.is_group and body.get("done") == "not_by_this_call":
         raise ValueError("the refusal has no results")
-    if body.get("id") != call.id_in_path() or body.get("transaction_id") != call.transaction_id:
+    if not call.is_subject_of(body):
         raise ValueError("the error belongs to a different request")
     return _error(node, status, content_type, body)
 
