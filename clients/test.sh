@@ -12,7 +12,7 @@
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
 #     --example    only on request: the example with names, from five libraries, curl and the command line, which must
-#                  be retries of each other. It needs a new cluster, so put it first, and Rust's example pay_by_name.
+#                  be retries of each other. It needs a new cluster, so put it first, and Rust's example pay.
 #     --generated  only on request: PHP and Ruby clients, generated from the OpenAPI document, call every route
 #     --benchmark  only on request: the libraries' rates for docs/benchmarks.md; 8 minutes, on a quiet machine.
 #                  LIBRARIES="Java Go" measures only those.
@@ -150,14 +150,10 @@ check_library() { # LANGUAGE
     retried conformance/transactions.py "${library_runner[@]}"
     retried conformance/load.py "${library_runner[@]}"
 
-    local nodes
-    read -ra nodes < <(python3 conformance/cluster.py)
-    local -x JANGBU_HTTP_ENDPOINTS
-    JANGBU_HTTP_ENDPOINTS=$(IFS=, && echo "${nodes[*]}")
+    declare_eur
     "package_$1"
 
-    say "$1: the example with names, and its retry from the command line"
-    declare_eur
+    say "$1: the example, and its retry from the command line"
     expect_output "(created|exists) 3800" "example_$1"
     expect_output "exists exists" example_command_line
 }
@@ -166,12 +162,13 @@ scripts_python() {
     conformance/node.py "${runner_python[@]}"
     conformance/node.py "${runner_python[@]}" --async
     python_tests clients/python
-    planted python src/jangbu/_cluster.py 's/in_doubt |= failed/in_doubt = failed/' 04
+    planted python src/jangbu/_cluster.py 's/if failed.reached:/request.note_doubt(None)\n                &/' 04
     planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
     planted python src/jangbu/_calls.py 's/results = iter(/results = reversed(/' 30
     planted python src/jangbu/_calls.py 's/return not is_chain_open/return True/' 31
-    planted python src/jangbu/_dispatcher.py 's/self._resend(ticket)/&; ticket.in_doubt = False/' 32
-    planted python src/jangbu/_request.py '/ticket.in_doubt |= self.in_doubt/d' 124
+    planted python src/jangbu/_dispatcher.py 's/self._resend(ticket)/&; ticket.doubt = None/' 32
+    planted python src/jangbu/_request.py 's/ticket.error = error/&; ticket.doubt = None/' 124
+    planted python src/jangbu/_steps.py 's/result.state != "held"/False/' 60
 }
 
 scripts_typescript() {
@@ -244,11 +241,11 @@ package_python() {
     cp -r python "$work/python" # setuptools builds in the source directory
     pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" "$work/python"
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
-    PYTHONPATH=$work/site python3 python/examples/pay.py
+    # The wheel's entry point provides the fixtures.
+    PYTHONPATH=$work/site pytest --quiet --noconftest -c /dev/null -p no:cacheprovider python/tests/plugin_suite.py
     PYTHONPATH=$work/site in_dev_shell python3 python/tests/readme.py
     PYTHONPATH=$work/site in_dev_shell python3 ../tests/released/wallet.py
     PYTHONPATH=$work/site:conformance retried python3 python/tests/preload.py
-    PYTHONPATH=$work/site retried conformance/service.py python3 python/examples/service.py
 }
 
 package_typescript() {
@@ -264,10 +261,10 @@ package_typescript() {
         npx tsc --noEmit --allowJs --checkJs --strict --noImplicitAny false --skipLibCheck false \
             --module nodenext --target es2022 --types node ./*.js wallet.ts
     )
-    node "$work/app/pay.js"
+    expect_output "(created|exists) 3800" node "$work/app/pay.js"
     in_dev_shell node "$work/app/readme.js"
     in_dev_shell node "$work/app/wallet.ts"
-    retried conformance/service.py node "$work/app/service.js"
+    retried in_dev_shell conformance/service.py node "$work/app/service.js"
 }
 
 package_java() {
@@ -275,11 +272,11 @@ package_java() {
     compile java/src/main "$work/jar"
     jar --create --file "$work/jangbu.jar" -C "$work/jar" .
     CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
-    "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay
+    expect_output "(created|exists) 3800" "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay
     cat java/README.md ../docs/reference/library-transfers.md >"$work/java-pages.md"
     in_dev_shell "${java[@]}" -cp "$work/java" io.jangbu.Readme "$work/java-pages.md" "$work/jangbu.jar"
     in_dev_shell "${java[@]}" -cp "$work/jangbu.jar" ../tests/released/Wallet.java
-    retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
+    retried in_dev_shell conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 }
 
 package_go() {
@@ -300,15 +297,15 @@ package_go() {
 
 # Each function example_FORM sends the same two steps, which leave 38.00 in the wallet.
 example_python() {
-    python3 python/examples/pay_by_name.py
+    python3 python/examples/pay.py
 }
 
 example_typescript() {
-    node typescript/examples/pay-by-name.js
+    node typescript/examples/pay.js
 }
 
 example_java() {
-    "${java[@]}" -cp "$work/java" java/examples/PayByName.java
+    "${java[@]}" -cp "$work/java" java/examples/Pay.java
 }
 
 example_go() {
@@ -316,7 +313,7 @@ example_go() {
 }
 
 example_rust() {
-    "$BINARIES/examples/pay_by_name"
+    "$BINARIES/examples/pay"
 }
 
 ORDER='{"items": [{"name": "food", "amount": "1200", "sources": [{"account_id": "wallet:alice"}],

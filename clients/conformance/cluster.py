@@ -1,4 +1,4 @@
-"""The real cluster that clients/test.sh has started in the directory $CLUSTER. As a script, prints its nodes."""
+"""The real cluster that clients/test.sh has started in the directory $CLUSTER."""
 
 import json
 import os
@@ -21,7 +21,9 @@ def declare_ledger():
 NODES = [node["api"] for node in dev("start")["nodes"]]
 CLUSTER_ID = dev("env")["JANGBU_CLUSTER_ID"]
 #: Of a writer of ledger 700; for contract.py, of all ledgers.
-SETTINGS = {"nodes": NODES, "cluster_id": CLUSTER_ID, "ca": os.environ["JANGBU_CA"], "token": os.environ["JANGBU_TOKEN"]}
-
-if __name__ == "__main__":
-    print(*NODES)
+SETTINGS = {
+    "nodes": NODES,
+    "cluster_id": CLUSTER_ID,
+    "ca": os.environ["JANGBU_CA"],
+    "token": os.environ["JANGBU_TOKEN"],
+}

@@ -26,7 +26,7 @@ AUTHORIZATION = f"Bearer {cluster.SETTINGS['token']}"
 #: Why a request that fits the document may be malformed. JSON Schema can't bound a number in a string, compare
 #: two fields, tell 1.0 from 1, count a string's bytes, or know an account's flags or which transfers exist.
 BEYOND_SCHEMAS = re.compile(
-    r"`\d{20,}…?` is not|^(at|since|until|after): must|^id: must (not be|refer)|between 1ms and 60m"
+    r"`\d{20,}…?` is not|^(at|since|until|after|max_balance): must|^id: must (not be|refer)|between 1ms and 60m"
     r"|doesn't match the id in the URL|is a fraction|bytes of UTF-8"
     r"|^cursor: (is not a cursor|specify only one)|^transfer_id: transfer not found"
     # The document says only in words which fields a flag rules out.
@@ -42,6 +42,7 @@ BEYOND_SCHEMAS = re.compile(
     r"|^steps\[\d+\]\.(linked|attempt|transaction_id): .*link"
     # Only a ledger's declaration says which names are valid.
     r"|isn't declared, or|is not a kind of|must have the form|without a key|^ledger: |\.ledger: is missing"
+    r"|^kind: "
     # Schemas could state these rules, but only in ways that break generated clients (generate/portability.py).
     r"|must not contain control characters|must be true or omitted|must not be set together with"
     r"|unless `all` is set|a split needs `amount`|a condition needs `min_balance`"
@@ -84,6 +85,7 @@ def seed():
         {"id": 1006, "reference": "A-17", "memo": "3 apples"},
     ]:
         client.create_transfer(jangbu.Transfer(**fields, **more))
+    client.ledger(700).pay("top-up-1", [jangbu.Item(amount=5000, sources=["bank"], to="wallet:alice")])
     client.create_transfer(jangbu.Transfer(1007, flags=("refund",), original_id=1006, ledger=700, amount=1000))
     refused = {"debit_account_id": "1001", "credit_account_id": "1999", "amount": "1", "ledger": 700, "code": 1}
     assert call("PUT", f"/v1/transfers/{REFUSED_ID}", refused).json()["reason"] == "credit_account_not_found"
@@ -152,7 +154,8 @@ def before_call(context, case, kwargs):
 def check_unfiltered(route):
     """For a list that was empty under all generated filters."""
     body = {"ids": [REFUSED_ID]} if route == "POST /v1/refusals/lookup" else None
-    response = call(*route.format(**PATH_VALUES).split(), body)
+    query = "?kind=wallet" if route == "GET /v1/ledgers/{ledger}/accounts" else ""
+    response = call(*(route.format(**PATH_VALUES) + query).split(), body)
     assert response.status_code == 200 and [] not in response.json().values(), f"no 2xx with records from {route}"
     operation = schemathesis.openapi.from_dict(DOCUMENT).find_operation_by_label(route)
     operation.validate_response(response)
@@ -180,7 +183,9 @@ def check_transactions():
     check(200, f"PUT {TRANSACTION}", "captured", hold)
     check(409, f"PUT {TRANSACTION}", "captured", {"items": [fare]})
     check(201, f"PUT {TRANSACTION}/capture", "captured", {"items": [{**fare, "splits": [split]}]})
-    check(201, f"PUT {TRANSACTION}/refunds/{{refund_id}}", "captured", {"all": True})
+    check(409, f"PUT {TRANSACTION}", "captured", hold)
+    goodwill = {"all": True, "paid_by": "bank", "include_legs": True}
+    check(201, f"PUT {TRANSACTION}/refunds/{{refund_id}}", "captured", goodwill)
     check(200, f"GET {TRANSACTION}", "captured")
 
     check(400, f"PUT {TRANSACTION}", "refused", {"items": []})
@@ -189,6 +194,7 @@ def check_transactions():
     check(404, f"GET {TRANSACTION}", "refused")
     check(201, f"PUT {TRANSACTION}/void", "refused")
     check(422, f"PUT {TRANSACTION}", "refused", hold)
+    check(200, f"GET {TRANSACTION}", "refused")
 
     paid = {"ledger": 700, "transaction_id": "paid", "step": "pay", "items": [fare]}
     refused = {**paid, "transaction_id": "refused"}

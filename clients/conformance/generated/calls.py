@@ -71,6 +71,9 @@ def check_default_transactions(client):
         assert client.call(201, "payOrHold", {**payment, "hold": {}}, **key)["state"] == "held"
     client.call(201, "captureHold", {"all": True}, **captured)
     client.call(201, "voidHold", **voided)
+    for key, state in ((captured, "posted"), (voided, "voided")):
+        repeated = client.call(409, "payOrHold", {**payment, "hold": {}}, **key)
+        assert (repeated["reason"], repeated["state"]) == ("exists", state)
 
     portions = [{"amount": "0"}, {"amount": "5"}, {"share": "1/10"}, {"rest": True}]
     splits = [{"account_id": partner, "code": 2, **portion} for portion in portions]
@@ -117,6 +120,10 @@ def check_default_transfers(client):
     assert read("getChangeEvents")["events"]
 
 
+def balance_of(result, account_id):
+    return next(each for each in result["balances"] if each["account_id"] == account_id)
+
+
 def check_names(client, **options):
     call = partial(client.call, **options)
     wallet = f"wallet:Aa._-{new_id()}".ljust(64, "n")
@@ -128,6 +135,17 @@ def check_names(client, **options):
     assert result["legs"][0]["credit_account_name"] == wallet
     account = call(200, "getNamedAccount", ledger=700, name=wallet)["account"]
     assert (account["id"], account["balance"]) == (opened["id"], "90")
+
+    key = {"ledger": "won", "transaction_id": step["transaction_id"]}
+    goodwill = {"items": [{"amount": "10"}], "paid_by": "bank", "include_legs": True}
+    refunded = call(201, "refundTransaction", goodwill, **key, refund_id="1")
+    assert refunded["legs"][0]["debit_account_name"] == "bank"
+    assert {"account_name": wallet, "balance": "90"}.items() <= balance_of(refunded, opened["id"]).items()
+    lines = call(200, "getStatement", ledger="won", name=wallet)["lines"]
+    assert (lines[-1]["step"], lines[-1]["balance_after"]) == ("pay", "90")
+    # A client that left out a bound of 0 would list the wallet.
+    assert call(200, "listAccounts", ledger="won", kind="wallet", max_balance="0")["accounts"] == []
+    assert account["id"] in [each["id"] for each in call(200, "listAccounts", ledger="won", kind="wallet")["accounts"]]
     assert call(200, "listLedgers")["ledgers"][0]["name"] == "won"
 
 
@@ -190,8 +208,8 @@ def check_largest_transfers(client):
     assert read("queryTransfers", **search)["transfers"] == [stored]
     assert read("getAccountTransfers", id=payer, side="debit", **query)["transfers"][0]["id"] == id
     assert read("getAccountBalances", id=payer, side="debit", **query)["balances"][0]["debits_pending"] == U128_MAX
-    first, second = read("getChangeEvents", transfer_id=id, ledger=U32_MAX, wait="60s", **page)["events"]
-    assert read("getChangeEvents", cursor=first["cursor"], ledger=U32_MAX)["events"] == [second]
+    first, second = read("getChangeEvents", transfer_id=id, ledger=str(U32_MAX), wait="60s", **page)["events"]
+    assert read("getChangeEvents", cursor=first["cursor"], ledger=str(U32_MAX))["events"] == [second]
 
 
 def check_largest_batches(client):
