@@ -66,7 +66,7 @@ class Deployment(World):
         run("faketime", "-f", f"-{age_s}", "jangbu", "cert", *words, "--days", days, "--renew", "--dir", self.certs)
 
     def start_application(self, **credentials):
-        settings = dict(ca=self.certs / "client-authority.crt", timeout=5, batching=False)
+        settings = dict(ca=self.certs / "client-authority.crt", cluster_id=self.cluster_id(), timeout=5, batching=False)
         self.client = self.enter_context(jangbu.Client(self.api_addresses, **settings, **credentials))
         self.enter_context(self.paying(threads_count=1))
 

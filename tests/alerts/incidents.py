@@ -212,6 +212,7 @@ def small_application_at_its_quota(deployment: Deployment) -> Iterator[None]:
     stopped = threading.Event()
     deployment.jangbu("token", "create", "small", "--role", "writer", "--ledgers", "all", "--out", "small.token")
     settings = dict(ca=deployment.certs / "client-authority.crt", token_file=deployment.directory / "small.token")
+    settings["cluster_id"] = deployment.cluster_id()
     client = deployment.enter_context(jangbu.Client(deployment.api_addresses, timeout=5, batching=False, **settings))
 
     def keep_holding() -> None:

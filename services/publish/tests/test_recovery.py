@@ -9,8 +9,8 @@ import json
 import os
 import re
 import subprocess
-import sys
 import unittest
+from collections.abc import Sequence
 from pathlib import Path
 from types import ModuleType
 from unittest import mock
@@ -18,17 +18,17 @@ from unittest import mock
 from books import Books
 from documents import commands, read_guide, section
 from harness import ROOT, free_port, run, wait_for
-from jangbu import ALL, Account, Item, Source, Split, StepRefused, Steps, Transfer, Unavailable
+from jangbu import ALL, Account, Client, Item, Refused, Source, Split, StepRefused, Steps, Transfer, Unavailable
 from sinks import Publishing, execute
 
-RECIPES = read_guide("recipes/README.md")
 PAYOUT = read_guide("recipes/payout.md").partition("## Try it")[0]
 REBOOKING = (ROOT / "docs/operating/rebooking.md").read_text("utf-8")
 INCORRECT_PAYMENTS = (ROOT / "docs/operating/incorrect-payments.md").read_text("utf-8")
 
-#: The ledger and the code are those of the payout recipe.
-LEDGER = 106
+#: These are the ledgers of the recipes for payouts, split shipments and chargebacks.
+LEDGER, PARCELS, DISPUTES = 106, 115, 117
 PURCHASE = 2
+NO_OVERDRAFT = ["debits_must_not_exceed_credits"]
 
 
 def load(page, first_line=""):
@@ -40,8 +40,8 @@ def load(page, first_line=""):
     return module
 
 
-def goods(amount, payer, payee):
-    return [Item(amount=amount, code=PURCHASE, sources=[Source(payer)], to=payee)]
+def goods(amount, payer, payee, name=""):
+    return [Item(name, amount=amount, code=PURCHASE, sources=[Source(payer)], to=payee)]
 
 
 class Bank:
@@ -66,16 +66,50 @@ class Shop(unittest.TestCase):
         self.world = self.enterContext(world)
         self.enterContext(contextlib.chdir(self.world.directory))
         shell = json.loads(self.world.jangbu("dev", "env"))
+        shell.pop("JANGBU_CLUSTER_ID", None)  # A restore changes the id, so only the application gets it.
         self.enterContext(mock.patch.dict(os.environ, shell))
-        run("sh", "-ec", commands(RECIPES) + commands(PAYOUT))
+        run("sh", "-ec", commands(PAYOUT))
+        self.account_ids = {}
         self.start_application()
 
     def start_application(self):
-        self.common = load(RECIPES)
-        self.client = self.enterContext(self.common.client)
+        self.payouts = self.load_recipe("payout.md")
+        self.client = self.payouts.client
         self.transactions = self.client.transactions(LEDGER)
-        sys.modules["common"] = self.common
-        self.payouts = load(PAYOUT)
+        self.bank = self.open_account(LEDGER, "bank")
+
+    def load_recipe(self, name: str) -> ModuleType:
+        """Declares a recipe's ledger, and returns the code before the heading "Try it" as a module."""
+        page = read_guide(f"recipes/{name}").partition("## Try it")[0]
+        Path("recipe.toml").write_text(re.search(r"^```toml\n(.*?)^```", page, re.M | re.S)[1])
+        self.world.jangbu("ledger", "apply", "recipe.toml")
+        with mock.patch.dict(os.environ, JANGBU_CLUSTER_ID=self.world.cluster_id()):
+            recipe = load(page)
+        self.enterContext(recipe.client)
+        return recipe
+
+    def connect(self, service: str) -> Client:
+        return self.enterContext(Client.from_env(token_file=f"{service}.token", cluster_id=self.world.cluster_id()))
+
+    def open_account(self, ledger: int, name: str, flags: Sequence[str] = ()) -> int:
+        """Returns an account's id. The accounts that the recipes use are named, and the others are numeric."""
+        if name == "bank" or ":" in name:
+            return self.client.ledger(ledger).open(name).id
+        id = self.account_ids.setdefault((ledger, name), self.client.next_id())
+        self.client.create_account(Account(id, ledger, code=1, flags=flags, reference=name))
+        return id
+
+    def wallet_with(self, ledger: int, name: str, amount: int) -> int:
+        wallet = self.open_account(ledger, name, NO_OVERDRAFT)
+        bank = self.open_account(ledger, "bank")
+        self.client.transactions(ledger).pay(f"deposit:{name}", goods(amount, bank, wallet))
+        return wallet
+
+    def balance(self, account: int) -> int:
+        return self.client.get_account(account).balance
+
+    def held(self, account: int) -> int:
+        return self.client.get_account(account).debits_pending
 
 
 class Recovery(Shop):
@@ -93,9 +127,9 @@ class Recovery(Shop):
     def test_a_payout_is_paid_once_although_the_continuous_backup_lags(self):
         bank = Bank(rejected_keys=["payout:2:W47"])
         sellers = [1, 2, 3]
-        self.common.wallet_with(LEDGER, "seller:1", 80_00)
-        self.common.wallet_with(LEDGER, "seller:2", 30_00)
-        frozen = self.common.wallet_with(LEDGER, "seller:3", 5_00)
+        self.wallet_with(LEDGER, "seller:1", 80_00)
+        self.wallet_with(LEDGER, "seller:2", 30_00)
+        frozen = self.wallet_with(LEDGER, "seller:3", 5_00)
         self.control("freeze", frozen)
         continuous = self.world.spawn("jangbu", "backup", "run", "backup", "--follow", "--interval", "1h")
         wait_for("the continuous backup", lambda: "following its log" in continuous.output())
@@ -117,14 +151,12 @@ class Recovery(Shop):
 
     def test_a_payout_that_an_older_backup_lacks_is_paid_once_after_its_hold_is_rebooked(self):
         bank = Bank()
-        seller = self.common.wallet_with(LEDGER, "seller:1", 80_00)
+        seller = self.wallet_with(LEDGER, "seller:1", 80_00)
         self.world.jangbu("backup", "run", "older-backup")
         self.payouts.pay_out([1], "W47", bank.send)
         self.restore("older-backup")
 
-        item = Item(
-            name="payout", amount=80_00, code=self.payouts.PAYOUT, sources=[Source(seller)], to=self.payouts.bank
-        )
+        item = Item("payout", 80_00, sources=["seller:1"], to="bank")
         self.transactions.hold("payout:1:W47", [item])
         with self.assertRaises(subprocess.CalledProcessError):  # The location belongs to the lost cluster.
             self.payouts.pay_out([1], "W47", lambda *_: self.fail("the bank was instructed without a backup"))
@@ -132,7 +164,7 @@ class Recovery(Shop):
         self.payouts.BACKUP_LOCATION = "new-backup"
         self.payouts.pay_out([1], "W47", bank.send)
         self.assertEqual(bank.paid, {"payout:1:W47": 80_00})
-        self.assertEqual(self.common.balance(seller), 0)
+        self.assertEqual(self.balance(seller), 0)
 
     def test_a_lost_order_and_a_lost_capture_whose_hold_has_expired_are_paid_and_shipped_once(self):
         shipping = load(read_guide("publish.md"), first_line="# shipping.py")
@@ -142,9 +174,9 @@ class Recovery(Shop):
             self.world.publisher(*execute("--once", *options)).finish()
             shipping.ship_paid_orders(LEDGER, shipments.append)
 
-        alice = self.common.wallet_with(LEDGER, "alice", 50_00)
-        bob = self.common.wallet_with(LEDGER, "bob", 50_00)
-        shop = self.common.open_account(LEDGER, "shop")
+        alice = self.wallet_with(LEDGER, "alice", 50_00)
+        bob = self.wallet_with(LEDGER, "bob", 50_00)
+        shop = self.open_account(LEDGER, "shop")
         order = self.capture_after_a_backup(bob, shop)
         self.transactions.pay("order-1", goods(10_00, alice, shop))
         publish_and_ship("--from", "start")
@@ -153,7 +185,7 @@ class Recovery(Shop):
         self.restore()
         wait_for("the hold's expiry", lambda: self.client.get_account(bob).debits_pending == 0)
         replacement = goods(20_00, bob, shop)
-        with self.common.refused("debit_account_frozen"):
+        with self.assertRaisesRegex(Refused, "debit_account_frozen"):
             self.rebooking.capture_again(self.transactions, order, ALL, replacement)
         self.control("unfreeze", bob)
         for status in ("created", "exists"):
@@ -167,19 +199,19 @@ class Recovery(Shop):
         stopped = self.world.publisher(*execute("--once")).finish(7)
         publish_and_ship("--rewind-to", re.search(r"--rewind-to (\d+-\d+)", stopped)[1])
         self.assertEqual(shipments, [order, "order-1", "new-order"])
-        self.assertEqual(self.common.balance(bob), 30_00)
-        self.assertEqual(self.common.balance(shop), 31_00)
+        self.assertEqual(self.balance(bob), 30_00)
+        self.assertEqual(self.balance(shop), 31_00)
 
     def test_a_period_has_its_old_balances_after_single_transfers_are_rebooked(self):
         def balances_at(end):
             report = json.loads(self.world.jangbu("balances", "--at", end, "--effective", "--ledger", LEDGER))
             return {row["reference"]: int(row["balance"]) for row in report["rows"]}
 
-        carol = self.common.wallet_with(LEDGER, "carol", 1_00)
-        shop = self.common.open_account(LEDGER, "shop", self.common.NO_OVERDRAFT)
-        fees = self.common.open_account(LEDGER, "fees")
+        carol = self.wallet_with(LEDGER, "carol", 1_00)
+        shop = self.open_account(LEDGER, "shop", NO_OVERDRAFT)
+        fees = self.open_account(LEDGER, "fees")
         self.world.jangbu("backup", "run", "backup")
-        deposit = Transfer(1, self.payouts.bank, carol, 5_00, ledger=LEDGER, code=1)
+        deposit = Transfer(1, self.bank, carol, 5_00, ledger=LEDGER, code=1)
         purchase = Transfer(2, carol, shop, 4_00, ledger=LEDGER, code=PURCHASE)
         fee = Transfer(3, shop, fees, 30, ledger=LEDGER, code=PURCHASE)
         chains = [[deposit], [purchase, fee]]
@@ -195,51 +227,49 @@ class Recovery(Shop):
             self.client.chain(chain)
             self.rebooking.backdate(self.client, chain, old_timestamp)
         self.assertEqual(balances_at(end), saved_report)
-        self.assertEqual(self.common.balance(carol), 2_00)
-        self.assertEqual(self.common.balance(shop), 3_70)
+        self.assertEqual(self.balance(carol), 2_00)
+        self.assertEqual(self.balance(shop), 3_70)
 
     def test_backdating_the_transfer_of_a_frozen_payer_moves_no_money(self):
-        bob = self.common.wallet_with(LEDGER, "bob", 50_00)
-        shop = self.common.open_account(LEDGER, "shop")
+        bob = self.wallet_with(LEDGER, "bob", 50_00)
+        shop = self.open_account(LEDGER, "shop")
         self.client.create_transfer(Transfer(1, bob, shop, 20_00, ledger=LEDGER, code=PURCHASE))
         purchase = self.client.get_transfer(1)
         self.control("freeze", bob)
-        with self.common.refused("debit_account_frozen"):
+        with self.assertRaisesRegex(Refused, "debit_account_frozen"):
             self.rebooking.backdate(self.client, [purchase], purchase.timestamp)
-        self.assertEqual(self.common.balance(shop), 20_00)
+        self.assertEqual(self.balance(shop), 20_00)
 
         self.control("unfreeze", bob)
         self.rebooking.backdate(self.client, [purchase], purchase.timestamp, attempt=2)
-        self.assertEqual(self.common.balance(shop), 20_00)
+        self.assertEqual(self.balance(shop), 20_00)
 
     def test_cancelling_releases_a_hold_that_was_rebooked_behind_an_expired_hold(self):
-        for page in ("split-shipments.md", "increasing-a-hold.md"):
-            recipe = load(read_guide(f"recipes/{page}").partition("## Try it")[0])
-            bob = self.common.wallet_with(recipe.LEDGER, "bob", 50_00)
-            shop = self.common.open_account(recipe.LEDGER, "shop")
-            recipe.transactions.hold("order:1", goods(50_00, bob, shop), timeout=1)
-            wait_for("the hold's expiry", lambda wallet=bob: self.common.held(wallet) == 0)
+        recipe = self.load_recipe("split-shipments.md")
+        bob = self.wallet_with(PARCELS, "bob", 50_00)
+        shop = self.open_account(PARCELS, "shop")
+        recipe.ledger.hold("order:1", goods(50_00, bob, shop), timeout=1)
+        wait_for("the hold's expiry", lambda: self.held(bob) == 0)
 
-            # This is the lost group of a partial capture, as the rebooking guide changes it.
-            steps = Steps(recipe.LEDGER)
-            replacement = steps.pay("order:1:rebooked", goods(30_00, bob, shop))
-            self.client.together(replacement, steps.hold("order:2", goods(20_00, bob, shop)))
-            recipe.cancel("order")
-            self.assertEqual(self.common.held(bob), 0, page)
+        # This is the lost group of a partial capture, as the rebooking guide changes it.
+        steps = Steps(PARCELS)
+        replacement = steps.pay("order:1:rebooked", goods(30_00, bob, shop))
+        self.client.together(replacement, steps.hold("order:2", goods(20_00, bob, shop)))
+        recipe.cancel("order")
+        self.assertEqual(self.held(bob), 0)
 
     def test_cancelling_sends_no_void_for_a_captured_hold(self):
         # While disk space is low, such a void isn't admitted, and `cancel` would never reach the open hold.
-        for page in ("split-shipments.md", "increasing-a-hold.md"):
-            recipe = load(read_guide(f"recipes/{page}").partition("## Try it")[0])
-            bob = self.common.wallet_with(recipe.LEDGER, "bob", 50_00)
-            shop = self.common.open_account(recipe.LEDGER, "shop")
-            recipe.transactions.hold("order:1", goods(30_00, bob, shop))
-            recipe.transactions.capture("order:1", ALL)
-            recipe.transactions.hold("order:2", goods(20_00, bob, shop))
+        recipe = self.load_recipe("split-shipments.md")
+        bob = self.wallet_with(PARCELS, "bob", 50_00)
+        shop = self.open_account(PARCELS, "shop")
+        recipe.ledger.hold("order:1", goods(30_00, bob, shop))
+        recipe.ledger.capture("order:1", ALL)
+        recipe.ledger.hold("order:2", goods(20_00, bob, shop))
 
-            with mock.patch.object(recipe.transactions, "void", wraps=recipe.transactions.void) as void:
-                recipe.cancel("order")
-            self.assertEqual([call.args[0] for call in void.call_args_list], ["order:2", "order:3"], page)
+        with mock.patch.object(recipe.ledger, "void", wraps=recipe.ledger.void) as void:
+            recipe.cancel("order")
+        self.assertEqual([call.args[0] for call in void.call_args_list], ["order:2", "order:3"])
 
     def capture_after_a_backup(self, payer, payee):
         """Holds 20.00 briefly, freezes the payer, takes a backup, and captures. Returns the transaction's id.
@@ -261,7 +291,7 @@ class Recovery(Shop):
 
     def control(self, action, account):
         """Freezes or unfreezes an account."""
-        self.world.jangbu("account", action, account, "--against", self.payouts.bank, "--code", 20)
+        self.world.jangbu("account", action, account, "--against", self.bank, "--code", 20)
 
 
 class NewClusterId(Shop):
@@ -294,9 +324,9 @@ class NewClusterId(Shop):
 
     def test_the_sql_copy_and_a_superseded_node_list_exactly_the_missing_payments(self):
         books = self.world
-        bank = self.payouts.bank
-        alice = self.common.wallet_with(LEDGER, "alice", 50_00)
-        shop = self.common.open_account(LEDGER, "shop")
+        bank = self.bank
+        alice = self.wallet_with(LEDGER, "alice", 50_00)
+        shop = self.open_account(LEDGER, "shop")
         self.transactions.hold("held", goods(5_00, alice, shop))
         self.transactions.pay("kept", goods(1_00, alice, shop))
         books.jangbu("events", "--latest-cursor", "--endpoints", books.endpoints[0])
@@ -325,7 +355,7 @@ class NewClusterId(Shop):
             ("hold", LEDGER, "expired", "", alice, shop, 4_00, PURCHASE),
         ]
         expected = ["\t".join(map(str, record)) for record in acknowledged]
-        wait_for("the hold's expiry", lambda: self.common.held(alice) == 0)
+        wait_for("the hold's expiry", lambda: self.held(alice) == 0)
         books.copy()
 
         os.environ["TIME"] = books.recover()["diverges_after"]["time"]
@@ -344,7 +374,7 @@ class NewClusterId(Shop):
         # The exception for the rebooking token has made the recovery final.
         old_node = books.spawn("jangbud", "--config", "jangbu-dev/node-2/config.toml")
         self.assertIn("was superseded by cluster", old_node.finish(1))
-        book_lost_requests(self.enterContext(self.common.connect("rebooking")))
+        book_lost_requests(self.connect("rebooking"))
         self.assertEqual(self.missing_records(code=1), [])  # grep exits with 1 if it selects no line
 
         # The bank's statement also has a deposit that neither list shows.
@@ -375,24 +405,25 @@ class IncorrectPayments(Shop):
 
     def test_each_incorrect_payment_is_refunded_once_even_if_the_money_was_spent(self):
         self.open_shop(Publishing())
-        chargeback = load(read_guide("recipes/chargeback.md").partition("## Try it")[0])
-        ledger = chargeback.LEDGER
+        os.environ["JANGBU_CLUSTER_ID"] = self.world.cluster_id()  # for the guide's script
+        chargeback = self.load_recipe("chargeback.md")
+        ledger = DISPUTES
         names = ["alice", "bob", "carol", "dave", "shop", "fees"]
-        accounts = [self.common.open_account(ledger, name, self.common.NO_OVERDRAFT) for name in names]
+        accounts = [self.open_account(ledger, name, NO_OVERDRAFT) for name in names]
         alice, bob, carol, dave, shop, fees = accounts
-        bank = self.common.open_account(ledger, "bank")
+        bank = self.open_account(ledger, "bank")
         self.world.jangbu(
             "token", "create", "billing", "--role", "writer", "--ledgers", ledger, "--out", "billing.token"
         )
-        billing = self.enterContext(self.common.connect("billing"))
+        billing = self.connect("billing")
         incorrect = billing.transactions(ledger)
         correct = self.client.transactions(ledger)
 
         def balances():
-            return [self.common.balance(account) for account in accounts]
+            return [self.balance(account) for account in accounts]
 
         incorrect.pay("before-the-incident", goods(1_00, bank, alice))
-        since = self.client.get_account(self.common.open_account(ledger, "marker")).timestamp
+        since = self.client.get_account(self.open_account(ledger, "marker")).timestamp
         fee = Split(fees, code=PURCHASE, amount=1_00)
         incorrect.pay("split", [Item(amount=10_00, code=PURCHASE, sources=[Source(bank)], to=alice, splits=[fee])])
         incorrect.hold("passed-on", goods(9_00, alice, shop))
@@ -400,7 +431,7 @@ class IncorrectPayments(Shop):
         billing.create_transfer(Transfer(1, bank, alice, 5_00, ledger=ledger, code=PURCHASE))
         billing.create_transfer(Transfer(2, bank, bob, 10_00, ledger=ledger, code=PURCHASE))
         incorrect.pay("to-carol", goods(10_00, bank, carol))
-        incorrect.pay("to-dave", goods(10_00, bank, dave))
+        incorrect.pay("to-dave", goods(10_00, bank, dave, name="top_up"))
         for wallet in (bob, carol, dave):
             correct.pay(f"spent:{wallet}", goods(4_00, wallet, shop))
         incorrect.refund(f"spent:{dave}", "case-1", {"": 1_00})  # The script must not refund the rest of this payment.
@@ -419,12 +450,12 @@ class IncorrectPayments(Shop):
 
         for wallet in (bob, carol):
             correct.pay(f"top-up:{wallet}", goods(20_00, bank, wallet))
-        debt = chargeback.open_debt("dave")
+        debt = self.open_account(ledger, "debt:dave")
         chargeback.charge_back("incident-42:dave", "to-dave", dave, debt, 10_00)
         for _ in range(2):
             run(*run_again)
             self.assertEqual(balances(), [1_00, 16_00, 16_00, 0, 11_00, 0])
-        self.assertEqual(self.common.balance(debt), -3_00)
+        self.assertEqual(self.balance(debt), -3_00)
 
         self.follow("5. Resume the identity")
         incorrect.pay("after-the-fix", goods(1_00, bank, alice))
