@@ -114,10 +114,12 @@ jobs:
         run: |
           docker compose up --wait
           export JANGBU_HTTP_ENDPOINTS=http://127.0.0.1:7403,http://127.0.0.1:7413,http://127.0.0.1:7423
+          export JANGBU_CLUSTER_ID=c0ffee00000000000000000000000000
+          docker compose exec -T node1 jangbu ledger apply /dev/stdin < clients/rust/examples/eur.toml
           PYTHONPATH=clients/python/src python3 clients/python/examples/pay.py
           docker compose down
           docker compose up --wait
-          docker compose exec -T node1 jangbu account show 2
+          docker compose exec -T node1 jangbu account show wallet:alice --ledger eur
           curl --fail --silent --show-error --output /dev/null http://127.0.0.1:7480/
           mkdir -p target
           docker compose cp node1:/usr/local/bin target/release

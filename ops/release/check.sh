@@ -76,12 +76,12 @@ check_chart() {
     helm template books "${chart[@]}" | grep -x 'kind: StatefulSet'
 }
 
-# Builds the first program of the module's README, outside of the roots: Debian's Go is too old.
+# Builds the module's example, outside of the roots: Debian's Go is too old.
 build_go_example() (
     mkdir -p "$work/go/third_party"
     cd "$work/go"
     tar -xf "$out"/jangbu-go-*.tar.gz -C third_party
-    awk '/^```go$/ { inside = 1; next } inside && /^```$/ { exit } inside' third_party/jangbu/README.md >main.go
+    cp third_party/jangbu/examples/pay.go main.go
     go mod init pay
     go mod edit -require jangbu@v0.0.0 -replace jangbu=./third_party/jangbu
     CGO_ENABLED=0 go build -o "$work/check/pay-go" .

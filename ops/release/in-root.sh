@@ -89,24 +89,22 @@ check_libraries() {
     local examples=/usr/local/share/doc/jangbu/clients
     start_cluster_from_archive
     eval "$(jangbu dev env)"
+    jangbu ledger apply $examples/rust/examples/eur.toml
 
+    # The examples send the same payments, so each is a retry of the first.
     python3 -m venv venv
     venv/bin/pip install --no-index /check/jangbu-*.whl
-    venv/bin/python $examples/python/examples/pay.py
-    expect_balance 50000
+    venv/bin/python $examples/python/examples/pay.py | grep -x 'created 3800'
 
     PATH=$PATH:/check/nodejs/bin
     echo '{"type": "module"}' >package.json
     npm install --offline --no-audit /check/jangbu-[0-9]*.tgz
     cp $examples/typescript/examples/pay.js .
-    node pay.js
-    expect_balance 100000
+    node pay.js | grep -x 'exists 3800'
 
-    java -cp "$(echo /check/jangbu-*.jar):/check" Pay
-    expect_balance 150000
+    java -cp "$(echo /check/jangbu-*.jar):/check" Pay | grep -x 'exists 3800'
 
-    /check/pay-go
-    expect_balance 200000
+    /check/pay-go | grep -x 'exists 3800'
 }
 
 check_image() { # COMMAND…

@@ -348,7 +348,8 @@ test("payments go on across rotations of the token and of the keys, and with the
     return token;
   };
   const firstToken = await renewToken();
-  const client = new Client([cluster.nodes[0].api], { ca: readFileSync(CA), tokenFile });
+  const clusterId = JSON.parse(dev("env", "-o", "json")).JANGBU_CLUSTER_ID;
+  const client = new Client([cluster.nodes[0].api], { ca: readFileSync(CA), tokenFile, clusterId });
   context.after(() => client.close());
   const pay = async () => {
     const payment = { id: client.nextId(), debitAccountId: 1n, creditAccountId: 2n, amount: 1n, ledger: 700, code: 1 };

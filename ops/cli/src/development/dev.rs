@@ -57,6 +57,7 @@ A cluster keeps the options that it was created with, and refuses to start with 
     #[command(after_help = "Examples:
   # use `jangbu` from any directory, or run the client library examples
   eval \"$(jangbu dev env)\"
+  jangbu ledger apply clients/rust/examples/eur.toml
   python3 clients/python/examples/pay.py
 
 JANGBU_GRPC_ENDPOINTS and JANGBU_HTTP_ENDPOINTS contain the comma-separated addresses of the two APIs.
