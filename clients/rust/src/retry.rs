@@ -119,11 +119,7 @@ impl FailedCall {
 
     /// Returns the error of a write: an unknown outcome if any attempt may have been carried out, else the last error.
     pub(crate) fn write_error(self, ids: impl FnOnce() -> Vec<u128>) -> ClientError {
-        if self.in_doubt {
-            ClientError::in_doubt(ids(), &self.doubt, &self.error)
-        } else {
-            self.error
-        }
+        if self.in_doubt { ClientError::in_doubt(ids(), &self.doubt, &self.error) } else { self.error }
     }
 }
 
