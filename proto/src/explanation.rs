@@ -89,7 +89,9 @@ fn account_reason(cause: Status, account: &str) -> String {
         Status::AccountNotFound => "didn't exist in this ledger",
         Status::DebitAccountFrozen => "was frozen",
         Status::DebitAccountAlreadyClosed | Status::CreditAccountAlreadyClosed => "was closed",
-        Status::AccountsMustBeDifferent => "would have paid itself",
+        Status::AccountsMustBeDifferent => {
+            "would have paid itself, or is a source that would have paid in a refund with `paid_by`"
+        }
         Status::SplitsExceedAmount => "would have received a split that exceeds the rest of the item's amount",
         Status::SourcesInsufficient => "was the item's last source, and had reached its `max` or had nothing to give",
         Status::OverflowsDebitsPending

@@ -66,6 +66,13 @@ def approve_refund(
     return {"outcome": outbox.add(db, f"{order_id}/refund/{case}", "refund", arguments)}
 
 
+@app.post("/orders/{order_id}/retry", status_code=204)
+def retry_refused_steps(db: Db, order_id: Id) -> None:
+    """Sends the order's refused steps again, with their original ids, so that none is booked twice."""
+    require_state(db, order_id, "held", "posted")
+    outbox.retry_refused(db, order_id)
+
+
 @app.put("/grants/{grant_id}", status_code=202)
 def grant_promo_credit(db: Db, grant_id: Id, customer: Annotated[UUID, Body()], amount: Cents) -> dict[str, str]:
     arguments = {"grant_id": grant_id, "customer": str(customer), "amount": amount}

@@ -51,7 +51,7 @@ def top_up(eur: Ledger, charge: str, customer: str, amount: int) -> None:
 
 def grant(eur: Ledger, grant_id: str, customer: str, amount: int) -> None:
     item = Item("grant", amount, sources=["marketing"], to=f"promo:{customer}")
-    eur.pay(f"grant:{grant_id}", [item])
+    insist(partial(eur.pay, f"grant:{grant_id}", [item]))
 
 
 def place(eur: Ledger, order: Order, attempt: int = 1) -> str:
@@ -88,7 +88,7 @@ def capture(eur: Ledger, order_id: str, courier: str, commission: str) -> None:
 
 def refund(eur: Ledger, order_id: str, case: str, item: str, amount: int, goodwill: bool) -> None:
     """Refunds an item to the accounts that paid for it. With `goodwill`, the marketplace bears the whole cost."""
-    eur.refund(order_id, case, {item: amount}, paid_by="goodwill" if goodwill else None)
+    insist(partial(eur.refund, order_id, case, {item: amount}, paid_by="goodwill" if goodwill else None))
 
 
 def insist(step: Callable[..., object]) -> None:

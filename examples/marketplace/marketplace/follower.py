@@ -1,5 +1,6 @@
 """Keeps the table `orders` current from the ledger's change events. Replaying events changes nothing."""
 
+import logging
 from collections.abc import Sequence
 from itertools import groupby
 
@@ -39,6 +40,11 @@ def order_change(event: ChangeEvent) -> tuple[str, str] | None:
 
 def insert_order(db: Database, order_id: str, legs: Sequence[Transfer]) -> None:
     """Stores an order from the legs of its hold: one for each account that pays for the food, then the delivery."""
+    items = [transfer.leg.item for transfer in legs if transfer.leg]
+    if items not in (["food", "delivery"], ["food", "food", "delivery"]):
+        # An exception would stop the follower and the outbox at this event permanently.
+        logging.error("ignoring %s, because the shop didn't place it: its legs have the items %s", order_id, items)
+        return
     *food_legs, delivery_leg = legs
     customer = str(delivery_leg.debit_account_name).removeprefix("wallet:")
     restaurant = str(food_legs[0].credit_account_name).removeprefix("restaurant:")

@@ -26,6 +26,12 @@ def add(db: Database, id: str, step: str, arguments: Mapping[str, object]) -> st
     return str(stored["outcome"])
 
 
+def retry_refused(db: Database, order_id: str) -> None:
+    """Has the refused steps of an order sent again, for example after an account was unfrozen."""
+    retry = "UPDATE outbox SET outcome = 'pending' WHERE order_id = %s AND outcome NOT LIKE 'booked%%'"
+    db.execute(retry, [order_id])
+
+
 def send_pending(db: Database, eur: Ledger) -> None:
     for row in db.execute("SELECT * FROM outbox WHERE outcome = 'pending' ORDER BY position LIMIT 100"):
         outcome = send(eur, row)

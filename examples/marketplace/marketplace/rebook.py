@@ -6,6 +6,7 @@ The only argument is the payment provider's list of charges, as CSV with the col
 import csv
 import sys
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 from jangbu import Ledger
 from psycopg.rows import DictRow
@@ -24,24 +25,37 @@ def rebook_orders(db: Database, eur: Ledger) -> Iterator[str]:
             eur.void(order.id)
             continue
 
-        # If an earlier run was declined, for example because a charge was missing, the hold needs a new attempt.
-        refusal = eur.get_refusal(order.id)
-        attempt = refusal.next_attempt if refusal and refusal.next_attempt else 1
-        state = books.place(eur, order, attempt)
+        steps = db.execute("SELECT * FROM outbox WHERE order_id = %s ORDER BY position", [order.id]).fetchall()
+        was_delivered = saved_state == "posted" or bool(steps)
+        state = place_again(eur, order)
+        # The backup may have the hold without its capture. If that hold has expired since, the order needs a new id.
+        while state == "expired" and was_delivered:
+            order = replace(order, id=f"{order.id}:r")
+            state = place_again(eur, order)
         if state not in ("held", "posted"):
             yield f"{order.id}: {state}"
             continue
 
-        steps = db.execute("SELECT * FROM outbox WHERE order_id = %s ORDER BY position", [order.id]).fetchall()
+        for step in steps:
+            step["arguments"]["order_id"] = order.id
         yield from resend(eur, steps)
         if saved_state == "posted" and books.state_or_void(eur, order.id) != "posted":
             yield f"{order.id}: not captured"
 
 
+def place_again(eur: Ledger, order: books.Order) -> str:
+    """Places an order. If an earlier run was declined, for example for a missing charge, it makes a new attempt."""
+    refusal = eur.get_refusal(order.id)
+    attempt = refusal.next_attempt if refusal and refusal.next_attempt else 1
+    return books.place(eur, order, attempt)
+
+
 def resend(eur: Ledger, outbox_rows: Iterable[DictRow]) -> Iterator[str]:
     """Yields each failure. A step that was refused isn't sent again, because it could now be booked."""
     for row in outbox_rows:
-        if row["outcome"] in ("booked", "pending") and (outcome := outbox.send(eur, row)) != "booked":
+        if row["outcome"] == "booked_differently":
+            yield f"{row['id']}: the outbox doesn't have the values that were booked, so check this step by hand"
+        elif row["outcome"] in ("booked", "pending") and (outcome := outbox.send(eur, row)) != "booked":
             yield f"{row['id']}: {outcome}"
 
 

@@ -7,9 +7,13 @@ import shutil
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 import pytest
 from harness import run, wait_for
+from jangbu import Item
+from marketplace import books, outbox
 from marketplace.signing import sign, verify
+from psycopg.rows import dict_row
 from running_marketplace import Marketplace
 
 
@@ -185,3 +189,55 @@ def test_the_books_are_rebooked_after_a_restore_of_the_ledger(market: Marketplac
     market.wait_for_state(latest, "held")
     assert market.states() == states | {latest: "held"}
     assert market.orders_to_fulfil() == [undelivered, without_promo, latest]
+
+
+def test_a_refused_refund_is_booked_once_when_staff_retry_it(market: Marketplace) -> None:
+    alice = market.new_customer(15_00)
+    order = market.order(alice)
+    market.deliver(order)
+    # The restaurant is paid out, so it can't return its share until it has earned more.
+    with market.client() as client:
+        client.ledger("eur").pay("payout", [Item(amount=10_20, sources=["restaurant:luigi"], to="bank")])
+    refund = f"/orders/{order}/refunds/case-1"
+    assert market.approve(refund, item="food", amount=2_00) == "exceeds_credits"
+
+    market.deliver(market.order(market.new_customer(15_00)))
+    for _ in range(2):
+        assert market.as_staff("POST", f"/orders/{order}/retry").status_code == 204
+        assert market.approve(refund, item="food", amount=2_00) == "booked"
+    assert market.available()[f"wallet:{alice}"] == 2_00
+
+
+def test_a_hold_that_the_shop_did_not_place_does_not_stop_the_worker(market: Marketplace) -> None:
+    alice = market.new_customer(20_00)
+    with market.client() as client:
+        food = Item("food", 1_00, sources=[f"wallet:{alice}"], to="restaurant:luigi")
+        client.ledger("eur").hold("order:by-phone", [food])
+    order = market.order(alice)
+    market.deliver(order)
+    assert market.states() == {order: "posted"}
+
+
+def test_a_delivered_order_is_rebooked_although_its_hold_has_expired(
+    market: Marketplace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    alice = market.new_customer(15_00)
+    monkeypatch.setattr(books, "HOLD_SECONDS", 1)
+    with market.client() as client:
+        books.place(client.ledger("eur"), books.Order("order:old", alice, "luigi", 12_00, 3_00, promo=0))
+    market.wait_for_state("order:old", "expired")
+    market.stop_application()
+
+    # The tables now say what they would if a restore had lost the order's capture and its refund.
+    with psycopg.connect(market.database_url, row_factory=dict_row) as db:
+        db.execute("UPDATE orders SET state = 'posted'")
+        outbox.add(db, "capture", "capture", {"order_id": "order:old", "courier": "ana", "commission": "15/100"})
+        refund = {"order_id": "order:old", "case": "1", "item": "food", "amount": 1_00, "goodwill": True}
+        outbox.add(db, "refund", "refund", refund)
+        db.execute("UPDATE outbox SET outcome = 'booked'")
+
+    (market.directory / "charges.csv").write_text("id,customer,cents\n")
+    for _ in range(2):
+        market.python("marketplace.rebook", "charges.csv").finish(0)
+        balances = market.available()
+        assert [balances[name] for name in (f"wallet:{alice}", "restaurant:luigi", "courier:ana")] == [100, 1020, 300]

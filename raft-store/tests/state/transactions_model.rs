@@ -14,6 +14,7 @@ use jangbu_proto::batch::skipped;
 use jangbu_raft_store::{
     StateConfig,
     blocking::{Blocking, Lane, Work},
+    control::VERSION_MAX,
     testing::Dice,
 };
 
@@ -77,6 +78,7 @@ impl Trial {
             sent_groups: Vec::new(),
             seen_statuses: BTreeSet::new(),
         };
+        trial.replica.apply_body(raise_version(VERSION_MAX));
         for ledger in [1, 2] {
             let mut accounts: Vec<_> =
                 (0..6).map(|index| Account { ledger, ..account(account_id(ledger, index).0) }).collect();

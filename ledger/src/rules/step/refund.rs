@@ -4,7 +4,7 @@
 //! first return their proportional shares to `to`. Then `to` repays the sources in reverse order. For example, a wallet
 //! is repaid before the promotional credit that was spent ahead of it.
 //!
-//! If the refund has a `paid_by` account, the splits return nothing, and that account pays `to` the whole amount instead.
+//! If the refund has a `paid_by` account, that account pays `to` the whole amount, and the splits return nothing.
 //!
 //! Invariants
 //! * Without `paid_by`, refunding an item in several parts returns the same total on each leg as refunding the same
@@ -50,9 +50,33 @@ pub(super) fn plan(
         }
         item.repay_sources(amount, &mut planned);
     }
+    if let Some(paid_by) = step.paid_by {
+        check_sources_pay_nothing(books, paid, paid_by, &planned)?;
+    }
     // Only legs record a step, so a refund that moves nothing can't be booked.
     refuse_if!(planned.is_empty(), Status::ExceedsRefundableAmount.into());
     Ok(planned)
+}
+
+/// Refuses a refund with `paid_by` if a source of a refunded item would also pay in it.
+///
+/// * If the source is `paid_by`, it would pay for its own refund, or promotional credit would be repaid as cash.
+/// * If the source is the `to` of another refunded item, both moved the same money, and `paid_by` would pay twice.
+fn check_sources_pay_nothing(
+    books: &Books,
+    paid: &[BookedLeg<'_>],
+    paid_by: AccountId,
+    planned: &[PlannedLeg],
+) -> Result<(), Fault> {
+    let is_refunded = |legs: &&[BookedLeg<'_>]| planned.iter().any(|leg| leg.item == legs[0].leg.item);
+    for legs in by_item(paid).rev().filter(is_refunded) {
+        for source in (PaidItem { books, legs }).legs(LegRole::Source) {
+            let id = source.transfer.debit_account_id;
+            let pays = id == paid_by || planned.iter().any(|leg| leg.debit == id);
+            refuse_if!(pays, Fault::in_item(Status::AccountsMustBeDifferent, &source.leg.item, Some(id)));
+        }
+    }
+    Ok(())
 }
 
 /// One item of a payment or capture.

@@ -292,6 +292,23 @@ impl<'a> Draft<'a> {
         if self.legs.is_empty() {
             return Err(Cause::of_step(tc::EXCEEDS_REFUNDABLE_AMOUNT));
         }
+        match self.step.body.paid_by {
+            Some(paid_by) => self.check_payers(paid_by, booked),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a refund if a source of a refunded item is `paid_by`, or is the payee of a refunded item.
+    fn check_payers(&self, paid_by: u128, booked: &[BookedItem]) -> Result<(), Cause> {
+        let is_refunded = |item: &&BookedItem| self.legs.iter().any(|leg| leg.item == item.name);
+        let refunded_items = Vec::from_iter(booked.iter().rev().filter(is_refunded));
+        let mut payers = Vec::from_iter(refunded_items.iter().map(|item| item.sources[0].credit_account_id));
+        payers.push(paid_by);
+        for item in refunded_items {
+            if let Some(source) = item.sources.iter().find(|source| payers.contains(&source.debit_account_id)) {
+                return Err(Cause::of_account(tc::ACCOUNTS_MUST_BE_DIFFERENT, item.name, source.debit_account_id));
+            }
+        }
         Ok(())
     }
 
