@@ -21,6 +21,7 @@ use jangbu_raft_store::{
 use crate::{
     harness::*,
     model::Model,
+    snapshots::raise_version,
     snapshots::transfer_and_install,
     transactions::{name, statuses_of, steps_body},
 };
