@@ -286,12 +286,11 @@ package_go() {
     awk '/^package main/ { inside = 1 } /^```$/ { inside = 0 } inside' go/README.md >"$work/shop/main.go"
     (
         cd "$work/shop"
-        eval "$(jangbu dev env --dir "$CLUSTER")"
         go mod init shop
         grep '^    go mod ' "$clients/go/README.md" | GOPROXY=off sh -e
-        go run .
+        in_dev_shell go run .
         in_dev_shell go run "$clients/../tests/released/wallet.go"
-        retried go test -C "$clients/go" -vet=off -count=1 -run ^Example .
+        retried in_dev_shell go test -C "$clients/go" -vet=off -count=1 -run ^Example .
     )
 }
 

@@ -48,8 +48,8 @@ final class Readme {
                     Steps steps = new Steps("eur");
                     client.together(List.of(steps.voidHold(first), steps.hold(second, List.of(cup), 60)));
 
-                    StepOptions byRestaurant = new StepOptions().paidBy("restaurant:mina").includeLegs();
-                    assert !eur.with(byRestaurant).refundAll("order:41", "case-5").balances().isEmpty();
+                    StepOptions asGoodwill = new StepOptions().paidBy("goodwill").includeLegs();
+                    assert !eur.with(asGoodwill).refundAll("order:41", "case-5").balances().isEmpty();
                     List<Account> funded = eur.accounts("wallet", Map.of("min_balance", 50_00)).toList();
                     assert funded.stream().map(Account::name).anyMatch("wallet:jae"::equals);
                     assert eur.statement(payer, Map.of()).isEmpty();
