@@ -191,7 +191,7 @@ test("a person signs in, sees only one ledger, and signs out", async () => {
   assert.deepEqual(await menu(), [words.accounts, words.trial, words["menu.events"]]);
   assert.doesNotMatch(await page.content(), /Payroll|salary:9|All ledgers/);
   await inspect(page, "console-signed-in");
-  await page.getByRole("spinbutton").fill("978");
+  await page.getByRole("spinbutton", { name: words.ledger }).fill("978");
   await page.keyboard.press("Enter");
   await see(words["why.denied"]);
 

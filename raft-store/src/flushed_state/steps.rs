@@ -182,7 +182,9 @@ impl FlushedState {
     /// Reads the refusal of a key's highest attempt as of this flush.
     fn latest_step_refusal(&self, key: &StepKey) -> Result<Option<StepRefusal>, StoreError> {
         let from = schema::step_refusal_row(key, u32::MAX);
-        let to = schema::step_refusal_row(key, 0);
+        // The end is exclusive, and the row of `NO_ATTEMPT` sorts last.
+        let mut to = schema::step_refusal_row(key, StepRefusal::NO_ATTEMPT);
+        to.push(0);
         let mut rows = self.engine.rows(Family::Rows, &from, &to, 0);
         while let Some((row, value)) = rows.next()? {
             if let Some(refusal) = self.decode_step_refusal(row, value)? {
