@@ -1,4 +1,4 @@
--- Only the follower writes to this table. Amounts are in cents.
+-- Only the follower and `rebook` write to this table. Amounts are in cents.
 CREATE TABLE orders (
     id         text PRIMARY KEY,
     customer   text NOT NULL,
@@ -14,7 +14,8 @@ CREATE INDEX ON orders (placed_at) WHERE state = 'held';
 -- The only row is the position of the last change event that `orders` reflects.
 CREATE TABLE follower AS SELECT text '0-0' AS cursor;
 
--- Only `outcome` ever changes. Keep booked rows, because they are sent again after a restore of the ledger.
+-- Only `outcome` changes, unless `rebook` gives an order a new id.
+-- Keep booked rows, because they are sent again after a restore of the ledger.
 CREATE TABLE outbox (
     id        text PRIMARY KEY,
     position  bigint GENERATED ALWAYS AS IDENTITY,

@@ -25,22 +25,41 @@ def rebook_orders(db: Database, eur: Ledger) -> Iterator[str]:
             eur.void(order.id)
             continue
 
-        steps = db.execute("SELECT * FROM outbox WHERE order_id = %s ORDER BY position", [order.id]).fetchall()
-        was_delivered = saved_state == "posted" or bool(steps)
         state = place_again(eur, order)
         # The backup may have the hold without its capture. If that hold has expired since, the order needs a new id.
-        while state == "expired" and was_delivered:
-            order = replace(order, id=f"{order.id}:r")
+        if state == "expired" and (saved_state == "posted" or steps_of(db, order)):
+            order = move_to_new_id(db, order)
             state = place_again(eur, order)
         if state not in ("held", "posted"):
             yield f"{order.id}: {state}"
             continue
 
-        for step in steps:
-            step["arguments"]["order_id"] = order.id
-        yield from resend(eur, steps)
+        yield from resend(eur, steps_of(db, order))
         if saved_state == "posted" and books.state_or_void(eur, order.id) != "posted":
             yield f"{order.id}: not captured"
+
+
+def steps_of(db: Database, order: books.Order) -> list[DictRow]:
+    return db.execute("SELECT * FROM outbox WHERE order_id = %s ORDER BY position", [order.id]).fetchall()
+
+
+def move_to_new_id(db: Database, order: books.Order) -> books.Order:
+    """Copies an order to a new id, moves its steps there, and marks the original as expired."""
+    ids = {"old": order.id, "new": f"{order.id}:r"}
+    with db.transaction():
+        db.execute(
+            "INSERT INTO orders SELECT %(new)s, customer, restaurant, food, delivery, promo, placed_at, state "
+            "FROM orders WHERE id = %(old)s",
+            ids,
+        )
+        db.execute(
+            "UPDATE outbox SET id = replace(id, %(old)s, %(new)s), "
+            "arguments = arguments || jsonb_build_object('order_id', %(new)s::text) WHERE order_id = %(old)s",
+            ids,
+        )
+        db.execute("UPDATE orders SET state = 'expired' WHERE id = %(old)s", ids)
+    print(f"{ids['old']} has expired, and continues as {ids['new']}")
+    return replace(order, id=ids["new"])
 
 
 def place_again(eur: Ledger, order: books.Order) -> str:

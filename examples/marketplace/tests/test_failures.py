@@ -218,8 +218,9 @@ def test_a_hold_that_the_shop_did_not_place_does_not_stop_the_worker(market: Mar
     assert market.states() == {order: "posted"}
 
 
+@pytest.mark.parametrize("capture_outcome", ["booked", "debit_account_frozen"])
 def test_a_delivered_order_is_rebooked_although_its_hold_has_expired(
-    market: Marketplace, monkeypatch: pytest.MonkeyPatch
+    market: Marketplace, monkeypatch: pytest.MonkeyPatch, capture_outcome: str
 ) -> None:
     alice = market.new_customer(15_00)
     monkeypatch.setattr(books, "HOLD_SECONDS", 1)
@@ -228,16 +229,26 @@ def test_a_delivered_order_is_rebooked_although_its_hold_has_expired(
     market.wait_for_state("order:old", "expired")
     market.stop_application()
 
-    # The tables now say what they would if a restore had lost the order's capture and its refund.
+    # The tables now say what they would if a restore had lost the order's capture, with a refund still pending.
     with psycopg.connect(market.database_url, row_factory=dict_row) as db:
         db.execute("UPDATE orders SET state = 'posted'")
-        outbox.add(db, "capture", "capture", {"order_id": "order:old", "courier": "ana", "commission": "15/100"})
+        capture = {"order_id": "order:old", "courier": "ana", "commission": "15/100"}
+        outbox.add(db, "order:old/capture", "capture", capture)
+        db.execute("UPDATE outbox SET outcome = %s", [capture_outcome])
         refund = {"order_id": "order:old", "case": "1", "item": "food", "amount": 1_00, "goodwill": True}
-        outbox.add(db, "refund", "refund", refund)
-        db.execute("UPDATE outbox SET outcome = 'booked'")
+        outbox.add(db, "order:old/refund/1", "refund", refund)
 
     (market.directory / "charges.csv").write_text("id,customer,cents\n")
     for _ in range(2):
-        market.python("marketplace.rebook", "charges.csv").finish(0)
-        balances = market.available()
-        assert [balances[name] for name in (f"wallet:{alice}", "restaurant:luigi", "courier:ana")] == [100, 1020, 300]
+        market.python("marketplace.rebook", "charges.csv").finish(0 if capture_outcome == "booked" else 1)
+
+    market.start_application()
+    assert market.orders_to_fulfil() == []
+    assert market.as_staff("PUT", "/orders/order:old/refunds/2", item="food", amount=1_00).status_code == 409
+    assert market.as_staff("POST", "/orders/order:old:r/retry").status_code == 204
+    assert market.approve("/orders/order:old:r/delivery", courier="ana") == "booked"
+    # The worker may have sent the refund before the capture.
+    assert market.as_staff("POST", "/orders/order:old:r/retry").status_code == 204
+    assert market.approve("/orders/order:old:r/refunds/1", item="food", amount=1_00, goodwill=True) == "booked"
+    balances = market.available()
+    assert [balances[name] for name in (f"wallet:{alice}", "restaurant:luigi", "courier:ana")] == [100, 1020, 300]
