@@ -27,7 +27,7 @@ INCORRECT_PAYMENTS = (ROOT / "docs/operating/incorrect-payments.md").read_text("
 
 #: These are the ledgers of the recipes for payouts, split shipments and chargebacks.
 LEDGER, PARCELS, DISPUTES = 106, 115, 117
-PURCHASE = 2
+DEPOSIT, PURCHASE = 1, 2
 NO_OVERDRAFT = ["debits_must_not_exceed_credits"]
 
 
@@ -102,7 +102,8 @@ class Shop(unittest.TestCase):
     def wallet_with(self, ledger: int, name: str, amount: int) -> int:
         wallet = self.open_account(ledger, name, NO_OVERDRAFT)
         bank = self.open_account(ledger, "bank")
-        self.client.transactions(ledger).pay(f"deposit:{name}", goods(amount, bank, wallet))
+        deposit = Item(amount=amount, code=DEPOSIT, sources=[Source(bank)], to=wallet)
+        self.client.transactions(ledger).pay(f"deposit:{name}", [deposit])
         return wallet
 
     def balance(self, account: int) -> int:
@@ -380,12 +381,12 @@ class NewClusterId(Shop):
         # The bank's statement also has a deposit that neither list shows.
         books.copy("--rewind-to", re.search(r"--rewind-to (\d+-\d+)", books.copy(code=7))[1])
         deposits = books.sql(f"""
-            SELECT booked_day, coalesce(reference, transaction_id, transfer_id), -amount FROM posting_details
+            SELECT booked_day, coalesce(reference, transaction_id, transfer_id), -amount * unit FROM posting_details
             WHERE account_id = '{bank}' AND transfer_id <> '9001'""")
         [day] = books.sql("SELECT max(booked_day) FROM posting_details")
-        statement = [*deposits, f"{day},9001,1000", f"{day},9002,500"]
+        statement = [*deposits, f"{day},9001,10.00", f"{day},9002,5.00"]
         differences = books.reconcile(statement, ledger=LEDGER, account=bank, first_day=day, last_day=day)
-        self.assertEqual(differences, [f"{day},9002,500,,missing from the ledger"])
+        self.assertEqual(differences, [f"{day},9002,5.00,,missing from the ledger"])
 
     def follow(self, heading, code=0, **variables):
         """Runs the commands in a section of the rebooking guide, with free ports."""
@@ -451,7 +452,7 @@ class IncorrectPayments(Shop):
         for wallet in (bob, carol):
             correct.pay(f"top-up:{wallet}", goods(20_00, bank, wallet))
         debt = self.open_account(ledger, "debt:dave")
-        chargeback.charge_back("incident-42:dave", "to-dave", dave, debt, 10_00)
+        chargeback.charge_back("incident-42:dave", "to-dave", dave, "debt:dave", 10_00)
         for _ in range(2):
             run(*run_again)
             self.assertEqual(balances(), [1_00, 16_00, 16_00, 0, 11_00, 0])
