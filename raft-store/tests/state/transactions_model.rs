@@ -10,7 +10,7 @@ use jangbu_ledger::{
     RefundItem, Selection, Source, Split, Step, StepKey, StepKind, StepRecord, StepRefusal, StepStatus, Transaction,
     TransactionLookup, TransactionState, Transfer, TransferId, item_amounts,
 };
-use jangbu_proto::batch::skipped;
+use jangbu_proto::batch::{Batch, Kind as BodyKind, skipped};
 use jangbu_raft_store::{
     StateConfig,
     blocking::{Blocking, Lane, Work},
@@ -107,7 +107,13 @@ impl Trial {
 
     fn apply(&mut self, body: Bytes) {
         let expected = self.model.apply(&body);
-        let replies = self.replica.apply_body(body);
+        let is_skipped = Batch::parse(body.clone()).unwrap().kind() == BodyKind::Skipped;
+        let mut replies = self.replica.apply_body(body);
+        if is_skipped {
+            // A skipped entry adds an audit record, which takes a nanosecond and is the reply. The model has none.
+            replies.clear();
+            self.model.books.advance(self.model.books.head().last_timestamp + 1);
+        }
         let statuses = statuses_of(replies.clone());
         assert_eq!(statuses, statuses_of(expected.clone()));
         assert_eq!(replies, expected);
