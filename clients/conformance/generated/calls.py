@@ -137,9 +137,9 @@ def check_names(client, **options):
     assert (account["id"], account["balance"]) == (opened["id"], "90")
 
     key = {"ledger": "won", "transaction_id": step["transaction_id"]}
-    goodwill = {"items": [{"amount": "10"}], "paid_by": "bank", "include_legs": True}
+    goodwill = {"items": [{"amount": "10"}], "paid_by": "goodwill", "include_legs": True}
     refunded = call(201, "refundTransaction", goodwill, **key, refund_id="1")
-    assert refunded["legs"][0]["debit_account_name"] == "bank"
+    assert refunded["legs"][0]["debit_account_name"] == "goodwill"
     assert {"account_name": wallet, "balance": "90"}.items() <= balance_of(refunded, opened["id"]).items()
     lines = call(200, "getStatement", ledger="won", name=wallet)["lines"]
     assert (lines[-1]["step"], lines[-1]["balance_after"]) == ("pay", "90")
