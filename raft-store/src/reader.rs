@@ -9,7 +9,7 @@
 //!
 //! Invariants
 //! * A response reflects the moment when the lock was held, even if it includes events that were read from disk
-//!   afterwards. This is possible because change events are immutable.
+//!   afterwards, because change events are immutable. The exception is a list of accounts (`account_list.rs`).
 //! * Long in-memory searches (through all accounts, or through one account's events) work in chunks, and release the
 //!   lock and yield after each chunk. Dropping the future, for example at a deadline, therefore stops the search.
 //! * Queued disk reads are cancelled when their caller's future is dropped.

@@ -21,7 +21,7 @@
 //! * In each item of a step, the paying accounts (*sources*) together pay exactly the item's amount. The payee passes
 //!   on at most that amount to other accounts (*splits*).
 //! * The legs of a hold are either all open or all resolved.
-//! * Refunding an item in several parts returns the same total on each leg as refunding the same amount all at once.
+//! * Without `paid_by`, a refund in several parts returns the same total on each leg as one refund of their sum.
 //! * A step can't be booked with an effective time in a closed accounting period.
 //! * A step's result never depends on the records of another ledger.
 //!
