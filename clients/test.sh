@@ -356,9 +356,8 @@ test_example() {
     declare_eur
     expect_output "created created" example_command_line
     expect_output "exists exists" example_curl
-    # A library raises an error if either step differs from the booked one. Rust's example prints nothing, so it runs
-    # before the examples that print the wallet's balance.
-    expect_output "" example_rust
+    # A library raises an error if either step differs from the booked one.
+    expect_output "paid" example_rust
     local language
     for language in python typescript java go; do
         expect_output "exists 3800" "example_$language"
