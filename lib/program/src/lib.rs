@@ -12,6 +12,7 @@
 //! | [`storage`] | objects in a directory or a bucket |
 //! | [`atomic_file`] | files that are either complete or absent |
 //! | [`small_file`] | the reading of secrets and keys |
+//! | [`table`] | the reading of CSV |
 //! | [`secret_file`] | credentials for other systems, which may be rotated |
 //! | [`tls`] | the TLS settings of connections to other systems |
 //! | [`http_client`] | HTTP clients, with or without a proxy |
@@ -49,6 +50,7 @@ pub mod progress;
 pub mod secret_file;
 pub mod small_file;
 pub mod storage;
+pub mod table;
 pub mod temporary_directory;
 pub mod text;
 pub mod time_zone;
