@@ -109,7 +109,7 @@ pub(super) struct Records<R> {
 impl<R: Read> Records<R> {
     /// `source` starts after the lines that `layout` skips.
     pub(super) fn new(source: R, separator: u8, layout: Layout) -> Records<R> {
-        let recorder = Recorder { source, bytes: Vec::new(), taken_count: 0, is_full: false };
+        let recorder = Recorder { source, bytes: Vec::new(), consumed_count: 0, is_full: false };
         Records {
             reader: ReaderBuilder::new().has_headers(false).flexible(true).delimiter(separator).from_reader(recorder),
             record: ByteRecord::new(),
@@ -143,7 +143,7 @@ impl<R: Read> Records<R> {
 
         let recorder = self.reader.get_mut();
         let was_cut_off = recorder.is_full;
-        let raw = recorder.take(length);
+        let raw = recorder.consume(length);
         // The crate skips empty lines, so they precede the row's own bytes.
         let (empty_lines, raw) = raw.split_at(raw.iter().take_while(|byte| is_line_break(**byte)).count());
         let (raw, line_break) = raw.split_at(raw.iter().rposition(|byte| !is_line_break(*byte)).map_or(0, |i| i + 1));
@@ -231,28 +231,28 @@ impl LineCounter {
     }
 }
 
-/// A reader that keeps the bytes that it passes on, until they are taken. It reports the end of the input once it holds
+/// A reader that keeps the bytes that it passes on, until they are consumed. It reports the end of the input once it holds
 /// more than a row may have.
 struct Recorder<R> {
     source: R,
     bytes: Vec<u8>,
-    /// How many bytes at the start of `bytes` have been taken.
-    taken_count: usize,
+    /// How many bytes at the start of `bytes` have been consumed.
+    consumed_count: usize,
     is_full: bool,
 }
 
 impl<R> Recorder<R> {
-    fn take(&mut self, count: usize) -> &[u8] {
-        let start = self.taken_count;
-        self.taken_count += count;
-        &self.bytes[start..self.taken_count]
+    fn consume(&mut self, count: usize) -> &[u8] {
+        let start = self.consumed_count;
+        self.consumed_count += count;
+        &self.bytes[start..self.consumed_count]
     }
 }
 
 impl<R: Read> Read for Recorder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.bytes.drain(..self.taken_count);
-        self.taken_count = 0;
+        self.bytes.drain(..self.consumed_count);
+        self.consumed_count = 0;
         // The crate reads only when it has parsed everything before, so all remaining bytes belong to one row. The
         // margin is for the line breaks around that row.
         self.is_full = self.bytes.len() > ROW_BYTES_MAX + buffer.len();
