@@ -373,7 +373,7 @@ async fn the_backup_role_takes_and_verifies_backups_but_changes_nothing() {
     let as_backup = |code: i32, arguments: &[&str]| exits(code, &cluster, &[arguments, &credentials[..]].concat());
 
     // `verify` fails unless the full backup was recorded in the audit trail.
-    as_backup(SUCCESS, &["backup", "run", &location]);
+    as_backup(SUCCESS, &["backup", "run", &location, "--unencrypted"]);
     as_backup(SUCCESS, &["backup", "verify", &location]);
 
     let follow = ["backup", "run", &location, "--follow", "--interval", "100ms", "-o", "json"];
@@ -398,7 +398,7 @@ async fn the_backup_role_takes_and_verifies_backups_but_changes_nothing() {
         "quota set accounts 9",
         "suspend writes",
         "token create another --role writer --ledgers all",
-        "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1",
+        "transfer create --id 1 --from 1 --to 2 --amount 5 --ledger 1 --code 1",
     ] {
         let arguments: Vec<&str> = command.split(' ').collect();
         let denied = as_backup(DENIED, &arguments);
@@ -427,7 +427,7 @@ async fn an_operator_of_some_ledgers_neither_backs_up_nor_exports_the_books_of_a
         let own = [operator.certificate, operator.key].map(|path| path.display().to_string());
         let credentials = ["--ca", &ca, "--cert", &own[0], "--key", &own[1]];
         let location = format!("{out}-backup");
-        for command in [["backup", "run", &location], ["export", &out, "--timeout=10s"]] {
+        for command in [["backup", "run", &location, "--unencrypted"], ["export", &out, "--timeout", "10s"]] {
             let told = exits(expected, &cluster, &[&credentials[..], &command[..]].concat());
             let complained = String::from_utf8_lossy(&told.stderr);
             assert!(expected == SUCCESS || complained.contains("requires access to all ledgers"), "{complained}");

@@ -199,7 +199,7 @@ async fn imports_into_active_accounts_report_only_true_differences() {
     let november = "1,41,42,30,1,1,linked\n2,41,42,70,1,1,\n";
     let december = "3,41,42,50,1,1,\n";
     assert_eq!(there_and_differing(SUCCESS, november, 100), (0, 0));
-    run(SUCCESS, &cluster, "transfer create --from 41 --to 42 --amount 5 --ledger 1 --code 1");
+    run(SUCCESS, &cluster, "transfer create --id 900 --from 41 --to 42 --amount 5 --ledger 1 --code 1");
     assert_eq!(there_and_differing(SUCCESS, november, 100), (2, 0), "typed again after a payment");
     assert_eq!(there_and_differing(SUCCESS, december, 155), (0, 0), "the next month");
     assert_eq!(there_and_differing(UNHEALTHY, december, 150), (1, 2), "both recorded balances are wrong");

@@ -126,11 +126,11 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("transaction void", Waiting("transaction void a --ledger 1", PERHAPS)),
     ("transaction refund", Waiting("transaction refund a b --ledger 1 --all", PERHAPS)),
     ("transaction show", Waiting("transaction show a --ledger 1", UNCHANGED)),
-    ("transfer create", Waiting("transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1", "with --id ")),
+    ("transfer create", Waiting("transfer create --id 1 --from 1 --to 2 --amount 5 --ledger 1 --code 1", "with --id ")),
     ("transfer show", Waiting("transfer show 1", UNCHANGED)),
     ("transfer post", Waiting("transfer post 1", "with --id ")),
     ("transfer void", Waiting("transfer void 1", "with --id ")),
-    ("transfer refund", Waiting("transfer refund 1 --all", "with --id ")),
+    ("transfer refund", Waiting("transfer refund 1 --id 2 --all", "with --id ")),
     ("transfer list", Waiting("transfer list", UNCHANGED)),
     ("balances", Waiting("balances", UNCHANGED)),
     (
@@ -526,7 +526,7 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
     let exported = out.display().to_string();
     let slowly = ["--rate", "1"];
 
-    let back_up = ["backup", "run", &named];
+    let back_up = ["backup", "run", &named, "--unencrypted"];
     for (signal, code) in [(Signal::Interrupt, Some(INTERRUPTED)), (Signal::Kill, None)] {
         let _ = fs::remove_dir_all(&location); // what the one before it has put
         let running = cluster.start_command(&[1], &[&back_up[..], &slowly].concat(), &log);

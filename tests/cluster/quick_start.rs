@@ -249,7 +249,7 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
         assert_eq!(export.status.code(), Some(DENIED), "{told}");
         assert!(told.contains("a CA other than") && told.contains("the CA that signed it (jangbu: --ca"), "{told}");
     }
-    well(&["backup", "run", "backup"]);
+    well(&["backup", "run", "backup", "--unencrypted"]);
     let compared = said(&well(&["backup", "verify", "backup"]));
     assert!(!compared.contains("not compared"), "{compared}");
     let alone = said(&well(&["backup", "verify", "backup", "--endpoints", ""]));
@@ -403,8 +403,9 @@ fn start_without_nodes(directory: &Path) -> Output {
 
 fn pay(cluster: &Cluster) {
     open_two_accounts(cluster);
-    let payment = ["transfer", "create", "--from", "1", "--to", "2", "--amount", "5", "--ledger", "1", "--code", "1"];
-    exits(SUCCESS, cluster, &payment);
+    let payment = "transfer create --id 1 --from 1 --to 2 --amount 5 --ledger 1 --code 1";
+    let words: Vec<&str> = payment.split(' ').collect();
+    exits(SUCCESS, cluster, &words);
 }
 
 fn open_two_accounts(cluster: &Cluster) {

@@ -59,17 +59,17 @@ async fn the_command_keeps_to_the_cluster_that_it_is_given() {
     run(SUCCESS, "load --count 10 --accounts 2 --clients 2", &foreign_first);
     run(SUCCESS, "member list", &foreign_first);
     run(CONFLICT, "member list", foreign_address);
-    run(CONFLICT, "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1", foreign_address);
+    run(CONFLICT, "transfer create --id 1 --from 1 --to 2 --amount 5 --ledger 1 --code 1", foreign_address);
     assert_eq!(own.status(1).await.events_count, 10);
     assert_eq!(foreign.status(1).await.events_count, 0);
 
     let backups = tempfile::tempdir().unwrap();
     let location = backups.path().to_str().unwrap();
-    exits(SUCCESS, &foreign, &["backup", "run", location]);
+    exits(SUCCESS, &foreign, &["backup", "run", location, "--unencrypted"]);
     run(CONFLICT, &format!("backup prune {location} --keep 1"), &foreign_first);
 
     // Without --cluster-id, `prune` compares the location with the cluster that it is connected to.
-    exits(SUCCESS, &foreign, &["backup", "run", location]);
+    exits(SUCCESS, &foreign, &["backup", "run", location, "--unencrypted"]);
     let files_count = damage::files_under(backups.path()).len();
     exits(CONFLICT, &own, &["backup", "prune", location, "--keep", "1"]);
     assert_eq!(damage::files_under(backups.path()).len(), files_count);

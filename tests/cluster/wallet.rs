@@ -126,10 +126,11 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     let refused = writer.run(USAGE, &format!("{} --memo private\u{1b}[2J", payment(13, 1)));
     assert!(refused.contains("--memo") && !refused.contains("private"), "{refused}");
 
-    writer.run(USAGE, "transfer refund 12");
-    writer.shows(CONFLICT, "transfer refund 11 --all", &["original_not_refundable"]);
+    writer.run(USAGE, "transfer refund 12 --id 13");
+    writer.shows(CONFLICT, "transfer refund 11 --id 901 --all", &["original_not_refundable"]);
     writer.shows(SUCCESS, "transfer refund 12 --id 13 --amount 30 --memo bruised", &["13  created  30 refunded"]);
-    writer.shows(CONFLICT, "transfer refund 12 --amount 51", &["exceeds_refundable_amount", "jangbu transfer show"]);
+    let too_much = "transfer refund 12 --id 902 --amount 51";
+    writer.shows(CONFLICT, too_much, &["exceeds_refundable_amount", "jangbu transfer show"]);
     let reused = "transfer refund 12 --id 13 --all --memo bruised -o json";
     writer.shows(SUCCESS, reused, &[r#""refundable": "50""#, "50 of transfer 12 is still refundable"]);
     writer.shows(SUCCESS, "transfer refund 12 --id 14 --all", &["50 refunded"]);

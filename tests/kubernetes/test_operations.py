@@ -1,6 +1,7 @@
 """A release of `helm install --wait` in everyday operation: payments, upgrades, a lost volume and renewals."""
 
 import json
+import secrets
 import socket
 import time
 import unittest
@@ -78,19 +79,19 @@ class Operations(unittest.TestCase):
             for pod in followers.values():
                 release.evict(pod)
                 release.wait_until_healthy()
-            payment = self.payment_without_dns(followers.values())
-            run(*payment)
+            pay = self.payment_without_dns(followers.values())
+            pay()
             self.assertEqual(release.jangbu("leader", "show")["leader_id"], leader)
 
             with paused_dns():
                 release.kill_container(leader_pod, "jangbud")
                 killed_at = time.monotonic()
-                run(*payment)
+                pay()
                 print(f"\n  without DNS, payments resumed after {time.monotonic() - killed_at:.2f} s", flush=True)
                 # Payments must continue while the kubelet restarts the former leader, which can't resolve its peers.
                 deadline = time.monotonic() + 15
                 while time.monotonic() < deadline:
-                    run(*payment)
+                    pay()
 
     @needs_own_cluster("another cluster may enforce the NetworkPolicy of the enrolment port")
     def test_only_a_nodes_token_enrols(self):
@@ -140,7 +141,7 @@ class Operations(unittest.TestCase):
         self.assertIn("protocol version", run("curl", "--insecure", "--tls-max", "1.2", url, code=None).stderr)
 
     def payment_without_dns(self, pods):
-        """Returns a command that makes a new payment through these voters, with a hosts file of its own."""
+        """Returns a function that makes a new payment through these voters, with a hosts file of its own."""
         release = self.release
         names = [f"{pod}.{release.name}.svc" for pod in pods]
         hosts = release.directory / "hosts"
@@ -150,7 +151,8 @@ class Operations(unittest.TestCase):
         access = ["--endpoints", endpoints, "--ca", release.directory / "ca.crt", "--token-file", release.token()]
         payer, payee = (release.toolbox("account", "create", "--ledger=801", "--code=1")["id"] for _ in range(2))
         transfer = ["--from", payer, "--to", payee, "--amount=1", "--ledger=801", "--code=1"]
-        return [*with_hosts, "jangbu", *access, f"--timeout={FAILOVER_PAUSE_S_MAX}s", "transfer", "create", *transfer]
+        jangbu = [*with_hosts, "jangbu", *access, f"--timeout={FAILOVER_PAUSE_S_MAX}s"]
+        return lambda: run(*jangbu, "transfer", "create", f"--id={secrets.randbits(63)}", *transfer)
 
     def ready_voters(self):
         return [pod for pod in self.release.pods("voter") if is_ready(pod)]

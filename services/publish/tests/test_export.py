@@ -74,7 +74,8 @@ class Export(unittest.TestCase):
 
             # Only CSV holds an amount that no signed number of 128 bits does.
             huge = 2**127 + 1
-            books.jangbu(*f"transfer create --from {RIDER} --to {FEES} --ledger 978 --code 3 --amount {huge}".split())
+            route = f"--from {RIDER} --to {FEES} --ledger 978 --code 3"
+            books.jangbu(*f"transfer create {route} --id {huge} --amount {huge}".split())
             balances[RIDER] -= huge
             balances[FEES] += huge
             books.copy()

@@ -168,8 +168,8 @@ class Sinks(Case):
         fields = ["--ledger", 700, "--code", 1, "--reference", '"' * 64, "--memo", '"' * 255]
         for account in (1, 2):
             world.jangbu("account", "create", "--id", account, *fields)
-        for _ in range(80):
-            world.jangbu("transfer", "create", "--from", 1, "--to", 2, "--amount", 1, *fields)
+        for id in range(1, 81):
+            world.jangbu("transfer", "create", "--id", id, "--from", 1, "--to", 2, "--amount", 1, *fields)
         url = world.receiver(lambda _, body: bodies.append(body) or 204)
         world.publisher(*webhook(url, "--from", "start", "--once")).finish()
         self.assertGreater(sum(map(len, bodies)), 100_000)

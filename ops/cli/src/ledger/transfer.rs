@@ -30,10 +30,10 @@ pub(crate) const DIFFERENT_TEXT: &str =
 pub enum Command {
     /// Transfer an amount from one account to another, or reserve it with --pending.
     #[command(after_help = "Examples:
-  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
+  jangbu transfer create --id 76 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
   jangbu transfer create --id 77 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
     --reference A-17 --memo '3 kg of apples'
-  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
+  jangbu transfer create --id 78 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
     --pending --expires-after 60
 The command is safe to retry with the same --id: it transfers the amount only once.")]
     Create(CreateArgs),
@@ -53,8 +53,8 @@ The command is safe to retry with the same --id: it transfers the amount only on
     Void(ResolveArgs),
     /// Refund all or part of a transfer. The total refunded can never exceed the original amount.
     #[command(after_help = "Examples:
-  jangbu transfer refund 77 --amount 2000 --reference A-17 --memo 'One box was damaged'
-  jangbu transfer refund 77 --all --id 78
+  jangbu transfer refund 77 --id 79 --amount 2000 --reference A-17 --memo 'One box was damaged'
+  jangbu transfer refund 77 --id 80 --all
 The command is safe to retry with the same --id: it refunds the amount only once.")]
     Refund(RefundArgs),
     /// List transfers by their attributes, in order of creation.
@@ -66,9 +66,9 @@ The command is safe to retry with the same --id: it refunds the amount only once
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// The transfer id, which makes retries safe. Default: a new time-ordered id.
+    /// Your id for the transfer, which must be unique in the cluster. Use the same id when you retry the command.
     #[arg(long, value_parser = transfer_id)]
-    id: Option<TransferId>,
+    id: TransferId,
     /// The account to debit.
     #[arg(long, visible_alias = "debit", value_name = "ACCOUNT", value_parser = account_id)]
     from: AccountId,
@@ -147,6 +147,7 @@ pub struct ResolveArgs {
     #[arg(value_parser = transfer_id)]
     pending: TransferId,
     /// The id of this transfer. Default: a new id.
+    // A new id is safe here, because the ledger posts or voids a pending transfer only once.
     #[arg(long, value_parser = transfer_id)]
     id: Option<TransferId>,
     #[command(flatten)]
@@ -168,9 +169,9 @@ pub struct RefundArgs {
     /// Refund the full remaining amount.
     #[arg(long, conflicts_with = "amount")]
     all: bool,
-    /// The refund id, which makes retries safe. Default: a new time-ordered id.
+    /// Your id for the refund, which must be unique in the cluster. Use the same id when you retry the command.
     #[arg(long, value_parser = transfer_id)]
-    id: Option<TransferId>,
+    id: TransferId,
     /// An application-defined code for the type of transfer. Default: the code of the original transfer.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     code: u16,
@@ -218,7 +219,7 @@ impl Command {
                 let client = global.client()?;
                 let ledger = ChosenLedger::read(&args.ledger, &client).await?;
                 let transfer = Transfer {
-                    id: args.id.unwrap_or_else(|| TransferId(client.next_id())),
+                    id: args.id,
                     debit_account_id: args.from,
                     credit_account_id: args.to,
                     amount: ledger.amount("--amount", &args.amount)?,
@@ -250,8 +251,7 @@ impl Command {
                 let client = global.client()?;
                 debug_assert_eq!(args.all, args.amount.is_none());
                 let amount = amount_of(args.original, args.amount, args.ledger, &client).await?;
-                let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
-                let refund = Transfer::refund(id, args.original, amount);
+                let refund = Transfer::refund(args.id, args.original, amount);
                 let refund = Transfer { code: args.code, text: args.text.checked()?, ..refund };
                 create(&client, backdated(refund, args.effective_at), global).await
             }

@@ -51,7 +51,7 @@ const ASK_A_CLUSTER: &[&str] = &[
     "upgrade finalize",
     "audit list",
     "audit verify",
-    "backup run NOWHERE",
+    "backup run NOWHERE --unencrypted",
     "backup forget NOWHERE",
     "export NOWHERE",
     "leader show",
@@ -73,11 +73,11 @@ const ASK_A_CLUSTER: &[&str] = &[
     "transaction void a --ledger 1",
     "transaction refund a b --ledger 1 --all",
     "transaction show a --ledger 1",
-    "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1",
+    "transfer create --id 1 --from 1 --to 2 --amount 5 --ledger 1 --code 1",
     "transfer show 1",
     "transfer post 1",
     "transfer void 1",
-    "transfer refund 1 --all",
+    "transfer refund 1 --id 2 --all",
     "transfer list",
     "balances",
     "close-period --ledger 1 --until 2020-01-01T00:00:00Z --account 1 --against 2",
@@ -162,6 +162,15 @@ fn a_wrong_flag_is_named_by_every_command_and_nothing_is_done() {
         assert_eq!(output.status.code(), Some(USAGE), "jangbu {line}: {}", complaint(&output));
         assert!(complaint(&output).contains("--no-such-flag"), "jangbu {line}: {}", complaint(&output));
         assert!(output.stdout.is_empty(), "jangbu {line}");
+    }
+}
+
+#[test]
+fn a_payment_or_refund_without_an_id_is_refused() {
+    for line in ["transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1", "transfer refund 1 --amount 5"] {
+        let output = run(&format!("{line} --endpoints {UNREACHABLE} --timeout 1s"));
+        assert_eq!(output.status.code(), Some(USAGE), "jangbu {line}: {}", complaint(&output));
+        assert!(complaint(&output).contains("--id"), "jangbu {line}: {}", complaint(&output));
     }
 }
 

@@ -304,7 +304,7 @@ class Settlement(unittest.TestCase):
                 self.assertEqual(["already settled" in run.stderr for run in (first, second)], [False, True])
 
             sales, _, debt = scheme.accounts(1)
-            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-credit"]
+            closing = ["--id", 9001, "--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-credit"]
             closed = json.loads(scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing))
             scheme.write("answer.csv", scheme.answer(first.stdout, refuse_percent=100))
             self.assertIn(
@@ -328,7 +328,7 @@ class Settlement(unittest.TestCase):
             )
             scheme.succeed("operator", "POST /v1/payments/1/cancel", **payment)
             self.assertEqual((scheme.balance(1)["debt"], scheme.balance(1)["frozen"]), ("1000", False))
-            closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-debit"]
+            closing = ["--id", 9002, "--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-debit"]
             scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing)
             self.assertTrue(scheme.balance(1)["frozen"])
 
