@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! * Unless the notation is named, only `1234` and `1234.56` are read, and no more decimal places than the scale has.
+//! * `5.00-` and `(5.00)` mean `-5.00`. An amount with two signs is refused.
 //! * Separators are never skipped: `12,50` is not 1250.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
@@ -113,6 +114,15 @@ fn normalize_characters(text: &str) -> String {
     text.chars().map(to_ascii).collect()
 }
 
+/// Rewrites the accounting forms of a negative amount: `5.00-` and `(5.00)` become `-5.00`.
+fn with_leading_minus(text: &str) -> String {
+    let in_parentheses = text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+    match in_parentheses.or_else(|| text.strip_suffix(['-', '\u{2212}'])) {
+        Some(magnitude) => format!("-{}", magnitude.trim()),
+        None => text.to_owned(),
+    }
+}
+
 /// The decimal places between a source's unit and the ledger's: with 2, the source's 12.50 is 1250.
 #[derive(Clone, Debug)]
 pub enum Scale {
@@ -172,7 +182,7 @@ pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, 
         return Ok(amount);
     }
 
-    let written = normalize_characters(text);
+    let written = with_leading_minus(&normalize_characters(text));
     if let Some(notation) = notation {
         let plain = notation
             .plain(&written)
@@ -210,13 +220,13 @@ pub(super) fn has_decimal_separator(text: &str, notation: Option<Notation>) -> b
     text.contains(notation.map_or('.', |notation| notation.decimal))
 }
 
-const SYNTAX_ADVICE: &str = "use digits, with a leading minus sign for negative amounts and no brackets; specify a \
-    currency symbol with --currency";
+const SYNTAX_ADVICE: &str = "use digits with at most one sign; specify a currency symbol with --currency";
 
-/// Removes one currency sign or code: `-$5`, `$-5` and `-5 $` all become `-5`.
+/// Removes one currency sign or code: `-$5`, `$-5`, `-5 $` and `($5)` all become `-5`.
 ///
 /// A code that is followed by a point or a comma is kept, so that the amount is refused: `Rs.50` may be 50 or 0.50.
 pub(super) fn without_currency(text: &str, currency: &str) -> String {
+    let text = with_leading_minus(text);
     let unsigned = text.trim_start_matches(['-', '+', '\u{2212}']);
     let sign = &text[..text.len() - unsigned.len()];
     let is_ambiguous = |number: &str| currency.ends_with(char::is_alphabetic) && number.starts_with(['.', ',']);
@@ -335,11 +345,25 @@ mod tests {
 
     #[test]
     fn a_malformed_amount_is_refused_in_every_notation() {
-        for text in
-            ["", "-", ".", ",", "5.", "$5", "5 EUR", "(5)", "5-", "--5", "1e5", "５", "₩12,500", "1..5", "1_000"]
+        for text in ["", "-", ".", ",", "5.", "$5", "5 EUR", "(5", "()", "--5", "1e5", "５", "₩12,500", "1..5", "1_000"]
         {
             assert!(read(text, None, 2).unwrap_err().contains("use digits"), "{text}");
             assert!(Notation::all().all(|notation| read(text, Some(notation), 2).is_err()), "{text}");
+        }
+    }
+
+    #[test]
+    fn parentheses_and_a_trailing_minus_are_a_minus_sign() {
+        for text in ["5.00-", "5.00 \u{2212}", "(5.00)", "( 5 )"] {
+            assert_eq!(read(text, None, 2), Ok(-500), "{text}");
+        }
+        for text in ["($5.00)", "$ (5.00)", "(5.00 $)", "(5.00) $", "$5.00-", "5.00- $", "5.00 $-"] {
+            assert_eq!(read(&without_currency(text, "$"), None, 2), Ok(-500), "{text}");
+        }
+        assert_eq!(read_as("1.234,56", "1.234,50-"), Ok(-123_450));
+        assert!(read("(1,000)", None, 2).unwrap_err().contains("-1000 with --amount-format"));
+        for text in ["(-5)", "-(5)", "(5-)", "(5)-", "-5-", "+5-", "5--", "((5))", "-$(5)", "($5-)", "($-5)"] {
+            assert!(read(&without_currency(text, "$"), None, 2).is_err(), "{text}");
         }
     }
 

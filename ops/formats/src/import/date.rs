@@ -1,9 +1,11 @@
-//! Reads the dates and times of a source as nanoseconds since the Unix epoch.
+//! Reads the dates and times of a source as nanoseconds since the Unix epoch, and spells them for derived ids.
 //!
 //! Invariants
-//! * Nothing is guessed: not the order of day and month, not the century, not the time zone, not the unit of an
-//!   integer.
+//! * Nothing about a timestamp is guessed: not the order of day and month, not the century, not the time zone, not the
+//!   unit of an integer.
 //! * A local time that the clocks skip or repeat is refused.
+
+mod spelling;
 
 use std::{fmt, str::FromStr};
 
@@ -15,7 +17,6 @@ use jiff::{
 };
 
 use super::origin::Origin;
-use crate::text;
 
 const SECOND_NS: i128 = 1_000_000_000;
 /// The start of 2262, during which nanoseconds outgrow the 63 bits of a ledger's timestamp.
@@ -75,13 +76,64 @@ pub(super) fn read(text: &str, order: Order, zone: Option<&TimeZone>, origin: Or
     }
 }
 
+/// Returns the one spelling of a date or a time of day, or `None` if the text is neither. Ids are derived from the
+/// result, so it must never change.
+///
+/// The result is the same before and after a spreadsheet has saved the cell:
+/// * The seconds of a local date and time are dropped, as Excel drops them.
+/// * A time with an offset is text to a spreadsheet. It keeps its seconds, and is converted to UTC.
+/// * Digits alone, such as `20261201`, are a number to a spreadsheet, and so aren't a date here.
+///
+/// Fails if `order` doesn't determine the date, or if a spreadsheet has dropped a part of the date.
+pub fn canonical(text: &str, order: Order) -> Result<Option<String>, String> {
+    if spelling::is_number(text) || !text.contains(|character: char| character.is_ascii_digit()) {
+        return Ok(None);
+    }
+    if spelling::is_fragment(text) {
+        return Err(format!("`{text}` is only a part of a date, as a spreadsheet saves it: use the original file"));
+    }
+
+    let (day, clock) = spelling::split(text);
+    let Ok((time, offset)) = spelling::time_and_offset(clock.as_deref().unwrap_or("00:00")) else { return Ok(None) };
+    if day.is_empty() && clock.is_some() && offset.is_none() {
+        return Ok(Some(time.to_string()));
+    }
+    let Some(date) = unambiguous_date(&day, order).map_err(|reason| format!("`{text}` {reason}"))? else {
+        return Ok(None);
+    };
+
+    let moment = match offset {
+        Some(offset) => {
+            let instant = offset.to_timestamp(date.to_datetime(time));
+            Offset::UTC.to_datetime(instant.map_err(|_| format!("`{text}` {OUT_OF_RANGE}"))?)
+        }
+        None => date.at(time.hour(), time.minute(), 0, 0),
+    };
+    Ok(Some(if moment.time() == Time::midnight() { moment.date().to_string() } else { moment.to_string() }))
+}
+
+/// Parses a day whose year may have two digits. `Order::Ymd` is the default, so it doesn't show that the user has
+/// chosen it, and applies only if no other order gives another date.
+fn unambiguous_date(text: &str, order: Order) -> Result<Option<Date>, String> {
+    let [ymd, dmy, mdy] = [Order::Ymd, Order::Dmy, Order::Mdy].map(|order| Some(spelling::day(text, order)?.date));
+    match order {
+        Order::Dmy if dmy.is_some() => Ok(dmy),
+        Order::Mdy if mdy.is_some() => Ok(mdy),
+        _ if [dmy, mdy].into_iter().flatten().all(|other| Some(other) == ymd) => Ok(ymd),
+        _ => Err(format!(
+            "is a date that {order} order doesn't determine: if its year comes last, specify --date-order dmy or mdy; \
+             if its year comes first, write the year with four digits"
+        )),
+    }
+}
+
 /// Parses an integer that can only mean nanoseconds: it has at least 19 digits, and doesn't begin with a date.
 fn integer_ns(text: &str, order: Order) -> Option<i128> {
-    let integer: i128 = digits(text)?;
-    if integer < INTEGER_NS_MIN {
+    let integer: i128 = text.parse().ok()?;
+    if integer < INTEGER_NS_MIN || !spelling::is_number(text) {
         return None;
     }
-    let begins_with_date = date(&text[..8], order).is_some_and(|day| (1970..2262).contains(&day.year()));
+    let begins_with_date = spelling::day(&text[..8], order).is_some_and(|day| (1970..2262).contains(&day.date.year()));
     if begins_with_date { None } else { Some(integer) }
 }
 
@@ -89,11 +141,8 @@ fn integer_ns(text: &str, order: Order) -> Option<i128> {
 ///
 /// An error is the rest of a sentence that begins with the text.
 fn instant(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) -> Result<Timestamp, String> {
-    let (day, rest) = match text.split_once(['T', ' ']) {
-        Some((day, rest)) => (day, Some(rest)),
-        None => (text, None),
-    };
-    let day = date(day, order).ok_or_else(|| match origin {
+    let (day, clock) = spelling::split(text);
+    let day = spelling::day(&day, order).filter(|day| day.has_century).ok_or_else(|| match origin {
         Origin::File => {
             format!("is not a date in {order} order with a four-digit year; specify the order with --date-order")
         }
@@ -106,15 +155,13 @@ fn instant(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) ->
         Origin::File => FILE_WITHOUT_ZONE,
         Origin::Query => "has no UTC offset: add AT TIME ZONE 'ZONE' to the column",
     };
-    let Some(rest) = rest else { return start_of_day(day, zone.ok_or(without_zone)?) };
+    let Some(clock) = clock else { return start_of_day(day.date, zone.ok_or(without_zone)?) };
 
-    let offset_start = rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len());
-    let (clock, written_offset) = rest.split_at(offset_start);
-    let local = day.to_datetime(time(clock.trim()).ok_or("has no valid time of day, such as 23:59:59")?);
-    let offset = if written_offset.is_empty() {
-        offset_in_zone(local, zone.ok_or(without_zone)?)?
-    } else {
-        offset(written_offset).ok_or("has a malformed offset: use a format such as +09:00")?
+    let (time, written_offset) = spelling::time_and_offset(&clock)?;
+    let local = day.date.to_datetime(time);
+    let offset = match written_offset {
+        Some(offset) => offset,
+        None => offset_in_zone(local, zone.ok_or(without_zone)?)?,
     };
     offset.to_timestamp(local).map_err(|_| OUT_OF_RANGE.to_owned())
 }
@@ -142,68 +189,10 @@ fn offset_in_zone(local: DateTime, zone: &TimeZone) -> Result<Offset, String> {
     }
 }
 
-/// Parses a date of three parts that `-`, `.` or `/` separate, or a date of eight digits. The year has four digits.
-/// If the first of three separated parts is the year, `order` is ignored.
-fn date(text: &str, order: Order) -> Option<Date> {
-    let is_compact = text.len() == 8 && digits::<u32>(text).is_some();
-    let parts: Vec<&str> = if is_compact {
-        match order {
-            Order::Ymd => vec![&text[..4], &text[4..6], &text[6..]],
-            Order::Dmy | Order::Mdy => vec![&text[..2], &text[2..4], &text[4..]],
-        }
-    } else {
-        text.split(['-', '.', '/']).collect()
-    };
-
-    let (year, month, day) = match (&parts[..], order) {
-        (&[year, month, day], _) if year.len() == 4 => (year, month, day),
-        (&[day, month, year], Order::Dmy) | (&[month, day, year], Order::Mdy) if year.len() == 4 => (year, month, day),
-        _ => return None,
-    };
-    Date::new(digits(year)?, digits(month)?, digits(day)?).ok()
-}
-
-/// Parses a time such as `9:30`, `09:30:15` or `09:30:15.123`.
-fn time(clock: &str) -> Option<Time> {
-    let (hours, rest) = clock.split_once(':')?;
-    let (minutes, seconds) = rest.split_once(':').unwrap_or((rest, "0"));
-    let nanoseconds = text::decimal(seconds, 9).ok()?;
-    let second = i8::try_from(nanoseconds / SECOND_NS).ok()?;
-    let fraction_ns = (nanoseconds % SECOND_NS) as i32;
-    Time::new(digits(hours)?, digits(minutes)?, second, fraction_ns).ok()
-}
-
-/// Parses an offset from UTC: `+09:00`, `+0900`, `+09`, `Z` or `UTC`.
-fn offset(text: &str) -> Option<Offset> {
-    if matches!(text, "Z" | "UTC") {
-        return Some(Offset::UTC);
-    }
-    let sign = if text.starts_with('-') { -1 } else { 1 };
-    let (hours, rest) = text.strip_prefix(['+', '-'])?.split_at_checked(2)?;
-    let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
-    if minutes.len() != 2 {
-        return None;
-    }
-
-    let hours: i32 = digits(hours)?;
-    let minutes: i32 = digits(minutes)?;
-    if hours >= 24 || minutes >= 60 {
-        return None;
-    }
-    Offset::from_seconds(sign * (hours * 3_600 + minutes * 60)).ok()
-}
-
-/// Parses a number that has no sign.
-fn digits<N: FromStr>(text: &str) -> Option<N> {
-    if text.starts_with(['+', '-']) {
-        return None;
-    }
-    text.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text;
 
     fn in_seoul(text: &str, order: &str) -> Result<u64, String> {
         read(text, order.parse().unwrap(), Some(&"Asia/Seoul".parse::<TimeZone>().unwrap()), Origin::File)
@@ -216,6 +205,14 @@ mod tests {
             ("2026-12-24T10:00:00.000000001Z", "dmy", "2026-12-24T10:00:00.000000001Z"),
             ("2026-12-24 10:00:00 -0330", "ymd", "2026-12-24T13:30:00Z"),
             ("2026.12.24 9:30", "ymd", "2026-12-24T00:30:00Z"),
+            ("2026-12/24T09:30:15.123000000000 UTC", "ymd", "2026-12-24T09:30:15.123Z"),
+            ("3/4/2026 2:15 PM", "mdy", "2026-03-04T05:15:00Z"),
+            ("3/4/2026 12:15:30\u{202f}am", "mdy", "2026-03-03T15:15:30Z"),
+            ("3/4/2026 12:15 PM -05:00", "mdy", "2026-03-04T17:15:00Z"),
+            ("2026. 3. 4.", "ymd", "2026-03-03T15:00:00Z"),
+            ("2026. 3. 4. 오후 2:15:00", "ymd", "2026-03-04T05:15:00Z"),
+            ("4-Mar-2026", "mdy", "2026-03-03T15:00:00Z"),
+            ("20261224 10:00", "ymd", "2026-12-24T01:00:00Z"),
             ("20261224", "ymd", "2026-12-23T15:00:00Z"),
             ("02.12.2026", "dmy", "2026-12-01T15:00:00Z"),
             ("02122026", "dmy", "2026-12-01T15:00:00Z"),
@@ -236,7 +233,12 @@ mod tests {
             ("12/24/2026", "dmy"),
             ("2026-02-29", "ymd"),
             ("2026-12-24 24:00", "ymd"),
-            ("2026-12-24 1:00 PM", "ymd"),
+            ("1-Dec-26", "dmy"),
+            ("2026-123", "ymd"),
+            ("-2026-12-24", "ymd"),
+            ("2026-12-24 13:00 AM", "ymd"),
+            ("2026-12-24 23:59:60", "ymd"),
+            ("2026-12-24 10:00+24:00", "ymd"),
             ("2026-12-24 10:00+9", "ymd"),
             ("2026-12-24 10:00:00+00 BC", "ymd"),
             ("1969-12-31", "ymd"),
@@ -251,6 +253,75 @@ mod tests {
         }
         let local = read("2026-12-24", Order::Ymd, None, Origin::File);
         assert_eq!(local, Err(format!("`2026-12-24` {FILE_WITHOUT_ZONE}")));
+    }
+
+    /// Ids are derived from these strings. If one changes, files are booked a second time.
+    #[test]
+    fn each_spelling_of_a_date_has_the_same_canonical_text() {
+        for (written, order, expected) in [
+            ("2026-12-01", "ymd", "2026-12-01"),
+            ("2026-12-01 00:00:00", "dmy", "2026-12-01"),
+            ("2026. 12. 1.", "ymd", "2026-12-01"),
+            ("2026년 12월 1일 화요일", "ymd", "2026-12-01"),
+            ("26年12月1日", "dmy", "2026-12-01"),
+            ("12/1/2026 12:00 AM", "mdy", "2026-12-01"),
+            ("12/01/26", "mdy", "2026-12-01"),
+            ("01.12.26", "dmy", "2026-12-01"),
+            ("1-Dec-26", "ymd", "2026-12-01"),
+            ("01. Dez 26", "mdy", "2026-12-01"),
+            ("1-déc.-26", "dmy", "2026-12-01"),
+            ("Dec 1, 26", "dmy", "2026-12-01"),
+            ("Tuesday, December 1, 2026", "ymd", "2026-12-01"),
+            ("99-12-01", "ymd", "1999-12-01"),
+            ("2026-12-01T09:00+09:00", "ymd", "2026-12-01"),
+            ("2026-12-01 14:15:30", "ymd", "2026-12-01T14:15:00"),
+            ("12/1/2026 14:15", "mdy", "2026-12-01T14:15:00"),
+            ("12/01/26 02:15 PM", "mdy", "2026-12-01T14:15:00"),
+            ("1.12.2026 14.15", "dmy", "2026-12-01T14:15:00"),
+            ("2026. 12. 1. 오후 2:15:30", "ymd", "2026-12-01T14:15:00"),
+            ("2026-12-02 00:15:30.50+10", "ymd", "2026-12-01T14:15:30.5"),
+            ("14:15", "ymd", "14:15:00"),
+            ("02:15:00 PM", "ymd", "14:15:00"),
+        ] {
+            assert_eq!(canonical(written, order.parse().unwrap()), Ok(Some(expected.to_owned())), "{written}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_or_partial_date_has_no_canonical_text() {
+        for (written, order, advice) in [
+            ("12/1/2026", "ymd", "--date-order"),
+            ("12/01/26 2:15 PM", "ymd", "--date-order"),
+            ("12/24/26", "dmy", "--date-order"),
+            ("26-12-01", "ymd", "four digits"),
+            ("1-Dec", "dmy", "original file"),
+            ("Dec-26", "dmy", "original file"),
+            ("12월 01일", "ymd", "original file"),
+            ("15:30.1", "ymd", "original file"),
+        ] {
+            assert!(canonical(written, order.parse().unwrap()).unwrap_err().contains(advice), "{written}");
+        }
+    }
+
+    #[test]
+    fn numbers_and_other_text_are_not_dates() {
+        for text in [
+            "",
+            "Rent",
+            "4.50",
+            "1,012.50",
+            "20261201",
+            "1, 2, 10",
+            "12-34-56",
+            "May 2026",
+            "Coffee 4.50",
+            "2026-12-01-001",
+            "2026-12-01 10:00 Coffee",
+        ] {
+            for order in [Order::Ymd, Order::Dmy, Order::Mdy] {
+                assert_eq!(canonical(text, order), Ok(None), "{text}");
+            }
+        }
     }
 
     fn in_zone(written: &str, zone: &str) -> Result<String, String> {
