@@ -99,10 +99,14 @@ pub struct Books {
     undo_changes: Vec<Change>,
     /// Whether a linked chain is open. Changes are logged for undoing only then.
     is_chain_open: bool,
+    /// The number and the log time of an expiry. Only the last change event matters, so a restart restores no other.
+    last_expiry: Option<(EventNumber, u64)>,
     /// Whether the rules for named accounts apply (`named.rs`).
     has_names: bool,
     /// Whether a void keeps the refusal that it replaces.
     keeps_declines: bool,
+    /// Whether the rules of cluster version 5 apply to imported records (`rules/imported.rs`).
+    has_revised_imports: bool,
 }
 
 /// The author of the current request.
@@ -188,8 +192,10 @@ impl Books {
             undo_accounts: Vec::new(),
             undo_changes: Vec::new(),
             is_chain_open: false,
+            last_expiry: None,
             has_names: true,
             keeps_declines: true,
+            has_revised_imports: true,
         }
     }
 
@@ -226,6 +232,11 @@ impl Books {
 
     pub fn restore_expiry(&mut self, expires_at: u64, pending: EventNumber, ledger: u32) {
         self.index_expiry((expires_at, pending), ledger);
+    }
+
+    /// Notes the newest change event of the journal.
+    pub fn restore_last_event(&mut self, number: EventNumber, event: &JournalEvent) {
+        self.last_expiry = (event.kind == EventKind::Expired).then_some((number, event.timestamp));
     }
 
     /// Sets the head, which is the last step of restoring the books.
@@ -348,6 +359,16 @@ impl Books {
 
     pub(crate) fn keeps_declines(&self) -> bool {
         self.keeps_declines
+    }
+
+    /// Sets whether an expiry bounds the timestamps of later imports, and whether a retry of an imported record may
+    /// omit the flag `imported`. Both apply by default. The store disables them below cluster version 5.
+    pub fn set_has_revised_imports(&mut self, has_revised_imports: bool) {
+        self.has_revised_imports = has_revised_imports;
+    }
+
+    pub(crate) fn has_revised_imports(&self) -> bool {
+        self.has_revised_imports
     }
 }
 
@@ -664,6 +685,12 @@ impl Books {
         self.head.last_transfer_timestamp
     }
 
+    /// Returns the log time of the last change event, if that event is an expiry.
+    pub(crate) fn trailing_expiry_timestamp(&self) -> Option<u64> {
+        let (number, timestamp) = self.last_expiry?;
+        (number.0 + 1 == self.head.next_event.0).then_some(timestamp)
+    }
+
     fn next_slot(&self) -> Slot {
         Slot(u32::try_from(self.accounts.len()).expect("accounts are counted in 32 bits"))
     }
@@ -824,11 +851,13 @@ impl Books {
         (Side { slot, flags: account.flags, balances: account.balances() }, last)
     }
 
-    /// Updates the last transfer's timestamp, the count of open pending transfers and the index of expiries for a new
-    /// event. `head.next_event` must still be that event's number.
+    /// Updates the latest timestamps, the count of open pending transfers and the index of expiries for a new event.
+    /// `head.next_event` must still be that event's number.
     fn update_head(&mut self, event: &JournalEvent) {
         if event.kind.records_transfer() {
             self.head.last_transfer_timestamp = event.transfer.timestamp;
+        } else {
+            self.last_expiry = Some((self.head.next_event, event.timestamp));
         }
         if event.kind == EventKind::Pending {
             self.head.pendings_open += 1;

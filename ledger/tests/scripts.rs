@@ -225,6 +225,11 @@ impl Script {
                 self.books.set_has_names(words.word("on or off")? == "on");
                 String::new()
             }
+            // revised_imports on, revised_imports off: the same for the rules of cluster version 5.
+            "revised_imports" => {
+                self.books.set_has_revised_imports(words.word("on or off")? == "on");
+                String::new()
+            }
             "next_expiry" => self.books.next_expiry().map_or("nothing expires".to_owned(), show_time),
             unknown => return Err(format!("no command {unknown}").into()),
         };

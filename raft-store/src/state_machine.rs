@@ -22,7 +22,9 @@ use std::{collections::BTreeMap, io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
-use jangbu_control::{ControlError, VERSION_WITH_ADMIN, VERSION_WITH_NAMES, VERSION_WITH_PAID_BY};
+use jangbu_control::{
+    ControlError, VERSION_WITH_ADMIN, VERSION_WITH_NAMES, VERSION_WITH_PAID_BY, VERSION_WITH_REVISED_IMPORTS,
+};
 use jangbu_ledger::{
     Account, Amount, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState, Step,
     StepOutcome, Transfer, TransferFlags, TransferId,
@@ -183,6 +185,7 @@ impl StateMachine {
         let version = state.control.version();
         state.books.set_has_names(version >= VERSION_WITH_NAMES);
         state.books.set_keeps_declines(version >= VERSION_WITH_PAID_BY);
+        state.books.set_has_revised_imports(version >= VERSION_WITH_REVISED_IMPORTS);
         let scratch = &mut self.scratch;
         load(&mut state, results);
 

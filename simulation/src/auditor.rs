@@ -303,6 +303,8 @@ impl Auditor<'_> {
 
     fn replay(&mut self, item: &ReplayItem) {
         self.model.has_names = self.books.names_after.is_some_and(|after| item.timestamp() > after);
+        // A simulated upgrade goes from version 2 directly to the newest version.
+        self.model.has_revised_imports = self.model.has_names;
         match *item {
             ReplayItem::Write { timestamp, call } => self.replay_write(timestamp, call),
             ReplayItem::Effect { effect, .. } => self.replay_effect(effect),

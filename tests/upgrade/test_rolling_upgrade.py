@@ -48,8 +48,8 @@ PAID_BY_REFUND = ["transaction", "refund", "held-by-old", "case-1", "--ledger", 
 
 #: The first cluster version with declarations and names.
 VERSION_WITH_NAMES = 3
-#: The newest cluster version, which adds `paid_by` to refunds.
-NEWEST_VERSION = 4
+#: The newest cluster version.
+NEWEST_VERSION = 5
 #: An id in the range of named accounts, which the old build doesn't reserve.
 UNNAMED = (0x4A424E41 << 80) + 1
 DECLARATION = f"""

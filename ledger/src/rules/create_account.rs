@@ -35,7 +35,12 @@ fn create(books: &mut Books, event: &Account, time: EventTime) -> CreateResult<S
         return CreateResult { timestamp: time.log, status };
     }
     if let Some(existing) = books.account(event.id) {
-        let status = event.status_of_repetition(&existing);
+        let imported_differs = existing.is_imported() != event.is_imported();
+        let status = match event.status_of_repetition(&existing) {
+            Status::ExistsWithDifferentLedger => Status::ExistsWithDifferentLedger,
+            _ if imported_differs && !books.has_revised_imports() => Status::ExistsWithDifferentFlags,
+            status => status,
+        };
         let timestamp = if status == Status::Exists { existing.timestamp } else { time.log };
         return CreateResult { timestamp, status };
     }
@@ -73,9 +78,10 @@ fn is_id_reserved(books: &Books, event: &Account) -> bool {
 impl Account {
     /// Returns the status of this event if `existing` has its id: `exists`, or the first field that differs.
     pub fn status_of_repetition(&self, existing: &Account) -> Status {
+        let flags = if existing.is_imported() { self.flags.with(AccountFlags::IMPORTED) } else { self.flags };
         if self.ledger != existing.ledger {
             Status::ExistsWithDifferentLedger
-        } else if self.flags != existing.flags.without(AccountFlags::FROZEN) {
+        } else if flags != existing.flags.without(AccountFlags::FROZEN) {
             Status::ExistsWithDifferentFlags
         } else if self.user_data_128 != existing.user_data_128 {
             Status::ExistsWithDifferentUserData128

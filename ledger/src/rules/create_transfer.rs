@@ -56,7 +56,12 @@ fn create(books: &mut Books, event: &Transfer, resolved: Resolved, time: EventTi
     match books.find_hashed_id(event.id, resolved.id_hash) {
         Some(IdState::Event(number)) => {
             let existing = books.transfer_at(number);
-            let status = event.status_of_repetition(existing, || named_transfer(books, existing));
+            let imported_differs = existing.is_imported() != event.is_imported();
+            let status = match event.status_of_repetition(existing, || named_transfer(books, existing)) {
+                Status::ExistsWithDifferentLedger => Status::ExistsWithDifferentLedger,
+                _ if imported_differs && !books.has_revised_imports() => Status::ExistsWithDifferentFlags,
+                status => status,
+            };
             let timestamp = if status == Status::Exists { existing.timestamp } else { time.log };
             return CreateResult { timestamp, status };
         }
@@ -123,11 +128,12 @@ impl Transfer {
     /// fields before the comparison. It is not called for other kinds of transfers.
     pub fn status_of_repetition<'a>(&self, existing: &Transfer, named: impl FnOnce() -> &'a Transfer) -> Status {
         let inherits_ledger = self.ledger == 0 && self.flags.intersects(TransferFlags::INHERITING);
+        let flags = if existing.is_imported() { self.flags.with(TransferFlags::IMPORTED) } else { self.flags };
         // The flags come right after the ledger: they change what the other fields mean. The flag `backdated` is
         // compared as part of the effective time, because a caller need not set it.
         if self.ledger != existing.ledger && !inherits_ledger {
             Status::ExistsWithDifferentLedger
-        } else if self.flags.without(TransferFlags::BACKDATED) != existing.flags.without(TransferFlags::BACKDATED) {
+        } else if flags.without(TransferFlags::BACKDATED) != existing.flags.without(TransferFlags::BACKDATED) {
             Status::ExistsWithDifferentFlags
         } else if self.shared_fields().pending_id != existing.shared_fields().pending_id {
             Status::ExistsWithDifferentPendingId

@@ -10,8 +10,12 @@
 //!   transfer. Likewise, an imported transfer's timestamp must be later than that of every existing transfer, and must
 //!   not equal that of any account. This keeps timestamps unique, and keeps both accounts and transfers in timestamp
 //!   order.
+//! * From cluster version 5, an imported transfer must also be later than the last expiry. Otherwise, it could spend
+//!   money at a time when the money was still reserved.
 //! * An event's id is checked for duplicates before its timestamp is compared with existing timestamps. A retried
 //!   import therefore returns `exists`, even though its timestamp is no longer the latest.
+//! * An ordinary event can repeat an imported one, as when an application retries a payment that has been migrated.
+//!   Below cluster version 5, their flags count as different.
 
 use super::event::{Event, EventTime};
 use super::refuse_if;
@@ -46,7 +50,9 @@ pub(super) fn check_account_order(books: &Books, recorded: u64) -> Result<(), Cr
 
 pub(super) fn check_transfer_order(books: &Books, recorded: u64) -> Result<(), CreateTransferStatus> {
     let regresses = recorded <= books.last_transfer_timestamp() || books.has_account_with_timestamp(recorded);
-    refuse_if!(regresses, CreateTransferStatus::ImportedEventTimestampMustNotRegress);
+    // An earlier expiry needs no check, because the transfer that followed it is later than the expiry.
+    let precedes_expiry = books.has_revised_imports() && books.trailing_expiry_timestamp() >= Some(recorded);
+    refuse_if!(regresses || precedes_expiry, CreateTransferStatus::ImportedEventTimestampMustNotRegress);
     Ok(())
 }
 

@@ -185,7 +185,7 @@ impl Model {
         } else if let Some(existing) = existing {
             if event.ledger != existing.ledger {
                 "exists_with_different_ledger"
-            } else if flags != self.flags_of(id) & !FROZEN {
+            } else if flags | (self.flags_of(id) & ACCOUNT_IMPORTED) != self.flags_of(id) & !FROZEN {
                 "exists_with_different_flags"
             } else if event.user_data_128 != existing.user_data_128 {
                 "exists_with_different_user_data_128"
@@ -276,7 +276,7 @@ impl Model {
         if event.ledger != existing.ledger && (event.ledger != 0 || event.flags.0 & (POST | VOID | REFUND) == 0) {
             return Some("exists_with_different_ledger");
         }
-        if event.flags.0 & !BACKDATED != existing.flags.0 & !BACKDATED {
+        if (event.flags.0 | (existing.flags.0 & TRANSFER_IMPORTED)) & !BACKDATED != existing.flags.0 & !BACKDATED {
             return Some("exists_with_different_flags");
         }
         if event.pending_id != existing.pending_id {
@@ -543,6 +543,7 @@ impl Model {
 
     fn regresses(&self, recorded: u64) -> bool {
         self.transfers.iter().any(|transfer| transfer.timestamp >= recorded)
+            || self.happened.iter().any(|happened| happened.kind == 4 && happened.timestamp >= recorded)
             || self.accounts.iter().any(|account| account.timestamp == recorded)
     }
 

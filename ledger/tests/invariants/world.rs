@@ -86,6 +86,9 @@ impl Disk {
         for (expires_at, pending) in &self.expiries {
             books.restore_expiry(*expires_at, *pending, self.events[pending.0 as usize].transfer.ledger);
         }
+        if let Some(last) = self.events.last() {
+            books.restore_last_event(EventNumber(self.events.len() as u64 - 1), last);
+        }
         books.restore_head(self.head.clone()?);
         Some(books)
     }

@@ -51,7 +51,7 @@ use self::backups::Backups;
 pub const VERSION_MIN: u32 = 1;
 
 /// The newest cluster version that this binary knows.
-pub const VERSION_MAX: u32 = 4;
+pub const VERSION_MAX: u32 = 5;
 
 /// The first version with administrative entries.
 pub const VERSION_WITH_ADMIN: u32 = 2;
@@ -61,6 +61,10 @@ pub const VERSION_WITH_NAMES: u32 = 3;
 
 /// The first version in which a refund can have `paid_by`, and in which a void keeps the refusal that it replaces.
 pub const VERSION_WITH_PAID_BY: u32 = 4;
+
+/// The first version in which an imported transfer must follow the last expiry, and in which a retry of an imported
+/// record doesn't need the flag `imported`.
+pub const VERSION_WITH_REVISED_IMPORTS: u32 = 5;
 
 /// The outcome of an audit note on an action that was completed.
 pub const NOTE_DONE: &str = "done";

@@ -17,7 +17,7 @@
 
 use std::{hint::black_box, mem::MaybeUninit, panic, thread};
 
-use jangbu_ledger::{AccountRecord, Books, IdHash, Side};
+use jangbu_ledger::{AccountRecord, Books, EventNumber, IdHash, Side};
 use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
@@ -46,6 +46,9 @@ impl FlushedState {
         self.account_texts(slots, &mut |slot, text| books.restore_account_text(slot, text))?;
         self.expiries(&mut |at, pending, ledger| books.restore_expiry(at, pending, ledger))?;
         self.closed_periods(&mut |ledger, closed_until| books.restore_closed_until(ledger, closed_until))?;
+        if let Some(last) = self.header.head.next_event.0.checked_sub(1).map(EventNumber) {
+            books.restore_last_event(last, &self.event(last)?);
+        }
         books.restore_head(self.header.head.clone());
         Ok(books)
     }

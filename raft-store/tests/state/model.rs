@@ -10,6 +10,7 @@ use jangbu_proto::{
     convert::{PendingOutcome, REFUNDS_LISTED_MAX, event_result},
 };
 use jangbu_raft_store::{
+    control::VERSION_MAX,
     testing::Dice,
     {MissingStart, StateConfig, StateReader},
 };
@@ -291,6 +292,7 @@ impl Trial {
             model: Model { books: Books::new(HashKey::new([7; 16])) },
             work: Workload::new(seed),
         };
+        trial.replica.apply_body(raise_version(VERSION_MAX));
         let accounts = accounts_body(SECOND, &trial.work.new_accounts());
         trial.apply(accounts);
         trial

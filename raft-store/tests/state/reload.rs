@@ -12,7 +12,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     Command, Entry, StateConfig,
-    control::{VERSION_MAX, VERSION_MIN, VERSION_WITH_NAMES, backup_note},
+    control::{VERSION_MAX, VERSION_MIN, VERSION_WITH_NAMES, VERSION_WITH_REVISED_IMPORTS, backup_note},
     log_id,
 };
 use openraft::{EntryPayload, Membership, storage::RaftStateMachine};
@@ -64,6 +64,26 @@ fn each_entry_gets_the_rules_of_its_cluster_version_also_in_a_replay() {
     assert_eq!(reader.accounts_count(), 2);
     let listed = now(reader.unnamed_accounts_in_named_range(10));
     assert_eq!(Vec::from_iter(listed.iter().map(|account| account.id)), [unnamed("before").id]);
+}
+
+#[test]
+fn an_import_must_follow_the_last_expiry_also_after_a_restart() {
+    let hold = Transfer { flags: TransferFlags::PENDING, timeout: 2, ..transfer(1, 1, 2, 100) };
+    let import = |timestamp| Transfer { flags: TransferFlags::IMPORTED, timestamp, ..transfer(2, 1, 2, 100) };
+    let mut replica = Replica::new(Kind::Memory, StateConfig::default());
+    replica.apply(membership(&[1]));
+    replica.apply_body(raise_version(VERSION_WITH_REVISED_IMPORTS - 1));
+    replica.apply_body(accounts_body(SECOND, &[account(1), account(2)]));
+    replica.apply_body(transfers_body(2 * SECOND, &[hold]));
+    replica.apply_body(expiry_body(5 * SECOND));
+    replica.apply_body(raise_version(VERSION_WITH_REVISED_IMPORTS));
+    replica.snapshot();
+    replica.crash_and_replay();
+
+    replica.apply_body(transfers_body(7 * SECOND, &[import(3 * SECOND)]));
+    assert_eq!(replica.store().reader.head().last_transfer_timestamp, 2 * SECOND);
+    replica.apply_body(transfers_body(8 * SECOND, &[import(6 * SECOND)]));
+    assert_eq!(replica.store().reader.head().last_transfer_timestamp, 6 * SECOND);
 }
 
 fn assert_same_state(loaded: &mut Replica, in_memory: &mut Replica, context: &str) {

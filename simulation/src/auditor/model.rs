@@ -98,6 +98,8 @@ pub struct Model {
     pub author: Author,
     /// Whether the rules for named accounts apply to the request that is applied next.
     pub has_names: bool,
+    /// Whether the cluster's version has the rules of version 5 for imported records.
+    pub has_revised_imports: bool,
     accounts: Vec<Account>,
     account_index: HashMap<u128, usize>,
     account_timestamps: HashSet<u64>,
@@ -429,7 +431,7 @@ impl Model {
             let existing = &self.accounts[index];
             if event.ledger != existing.ledger {
                 ac::EXISTS_WITH_DIFFERENT_LEDGER
-            } else if event.flags != existing.flags & !af::FROZEN {
+            } else if event.flags | self.implied_flag(existing.flags, af::IMPORTED) != existing.flags & !af::FROZEN {
                 ac::EXISTS_WITH_DIFFERENT_FLAGS
             } else if event.user_data_128 != existing.user_data_128 {
                 ac::EXISTS_WITH_DIFFERENT_USER_DATA_128
@@ -520,6 +522,11 @@ impl Model {
         }
     }
 
+    /// Returns the flag `imported` of a stored record if a retry may omit it, and otherwise 0.
+    fn implied_flag(&self, stored_flags: u16, imported: u16) -> u16 {
+        if self.has_revised_imports { stored_flags & imported } else { 0 }
+    }
+
     /// Returns `EXISTS` if `event` is a retry of the stored transfer with its id, and otherwise the status that names
     /// the first field that differs.
     fn compare_transfers(&self, event: &Transfer, existing: &Transfer) -> u32 {
@@ -528,7 +535,7 @@ impl Model {
         if event.ledger != existing.ledger && !inherits_ledger {
             return tc::EXISTS_WITH_DIFFERENT_LEDGER;
         }
-        if event.flags != existing.flags {
+        if event.flags | self.implied_flag(existing.flags, tf::IMPORTED) != existing.flags {
             return tc::EXISTS_WITH_DIFFERENT_FLAGS;
         }
         if event.flags & tf::REFUND != 0 && event.pending_id != existing.pending_id {
@@ -828,7 +835,9 @@ impl Model {
         }
         let timestamp = event.timestamp;
         let regresses = timestamp <= self.last_transfer_timestamp || self.account_timestamps.contains(&timestamp);
-        refuse_if(regresses, tc::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_REGRESS)?;
+        let last_expiry = self.entries.last().filter(|entry| entry.kind == EXPIRED);
+        let precedes_expiry = self.has_revised_imports && last_expiry.is_some_and(|entry| timestamp <= entry.timestamp);
+        refuse_if(regresses || precedes_expiry, tc::IMPORTED_EVENT_TIMESTAMP_MUST_NOT_REGRESS)?;
         refuse_if(timestamp <= debit.timestamp, tc::IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_DEBIT_ACCOUNT)?;
         refuse_if(timestamp <= credit.timestamp, tc::IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_CREDIT_ACCOUNT)?;
         Ok(timestamp)

@@ -22,7 +22,7 @@ use jangbu_ledger::CreateTransferStatus as Status;
 use jangbu_vouchers::{
     actor::Actor,
     ledger::Ledger,
-    opening::{HEADER, Import},
+    opening::{COLUMNS, Import},
     service::{Failure, PURCHASES_MAX, Payment},
     terms::Day,
 };
@@ -289,11 +289,11 @@ impl Load {
         let wallets: Vec<u128> = people.map(wallet).collect();
 
         for batch in wallets.chunks(at_once) {
-            let mut csv = format!("{HEADER}\n");
+            let mut csv = COLUMNS.join(",") + "\n";
             for wallet in batch {
                 csv += &format!("{wallet},1,{BALANCE},,,\n");
             }
-            let import = Import::read(&csv, &chart, &self.platform.scheme, Day::at(EPOCH_NS));
+            let import = Import::read("lots", csv.as_bytes(), &chart, &self.platform.scheme, Day::at(EPOCH_NS));
             let Import { accounts, transfers, .. } = import.expect("the balances are within the holding cap");
 
             let statuses = retry(async || {

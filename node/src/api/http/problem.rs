@@ -108,7 +108,8 @@ fn explanation(status: EventStatus) -> &'static str {
         Transfer(Status::DebitAccountFrozen) => "; once the account is unfrozen, retry with a new id",
         Account(CreateAccountStatus::ImportedEventTimestampMustNotRegress)
         | Transfer(Status::ImportedEventTimestampMustNotRegress) => {
-            "; an imported record must be newer than all records of the same kind in the cluster"
+            "; an imported record must be newer than all records of the same kind in the cluster, and a transfer must \
+             also be newer than the last expiry"
         }
         _ => "",
     }
