@@ -4,7 +4,7 @@
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
-    fmt, fs,
+    fmt,
     panic::{self, PanicHookInfo},
     path::{Path, PathBuf},
     process::ExitCode,
@@ -334,7 +334,8 @@ async fn serve(config: NodeConfig, environment: Environment) -> anyhow::Result<(
 
 fn read_config(arguments: &Arguments) -> Result<NodeConfig, String> {
     let file = arguments.config.display();
-    let toml = fs::read_to_string(&arguments.config).map_err(|error| format!("{file}: {error}"))?;
+    let toml =
+        jangbu_transport::small_file::read_toml(&arguments.config).map_err(|error| format!("{file}: {error}"))?;
     let mut environment = Vec::new();
     for (name, value) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();

@@ -256,8 +256,7 @@ impl Ca {
 
     fn open(files: Files) -> Result<Ca, Failure> {
         let read = |path: &Path| {
-            fs::read_to_string(path)
-                .map_err(|error| Failure::unreadable(path, &error).advise("create the CAs first: jangbu cert ca"))
+            crate::small_file::read_pem(path).map_err(|failure| failure.advise("create the CAs first: jangbu cert ca"))
         };
         Ca::parse(&read(&files.certificate)?, &read(&files.key)?, &files)
     }

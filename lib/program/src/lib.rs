@@ -11,7 +11,7 @@
 //! | [`issuer`] | the issuing and parsing of certificates |
 //! | [`storage`] | objects in a directory or a bucket |
 //! | [`atomic_file`] | files that are either complete or absent |
-//! | [`small_file`] | the reading of secrets and keys |
+//! | [`small_file`] | the reading of settings, secrets and keys |
 //! | [`table`] | the reading of CSV |
 //! | [`secret_file`] | credentials for other systems, which may be rotated |
 //! | [`tls`] | the TLS settings of connections to other systems |

@@ -1,7 +1,7 @@
 //! Reads tables in CSV. Every tool reads its tables here, so a file means the same to all of them.
 //!
-//! [`read_file`] is enough for a table with fixed columns. [`Table`] is for a caller that finds its own columns, or that
-//! reports all invalid rows instead of the first one.
+//! [`read_file`] is enough for a table with fixed columns. [`Table`] is for a caller that finds its own columns, or
+//! that reports all invalid rows instead of the first one.
 //!
 //! The rules:
 //! * A file is UTF-8, with or without a byte order mark. LF, CRLF and CR each end a line.

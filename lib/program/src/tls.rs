@@ -4,7 +4,7 @@
 //!
 //! Not here: Jangbu's own ports, which allow only TLS 1.3 (`lib/transport/src/tls.rs`).
 
-use std::{env, fs, path::Path, sync::Arc};
+use std::{env, path::Path, sync::Arc};
 
 use tokio_rustls::rustls::{
     ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier,
@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{
     version::{TLS12, TLS13},
 };
 
-use crate::failure::Failure;
+use crate::{failure::Failure, small_file};
 
 /// The CAs by which a server's certificate is verified.
 #[derive(Debug, Clone, Copy)]
@@ -45,20 +45,21 @@ pub(crate) fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
 
 /// Returns the CAs of [`Trust::System`]. Fails if `SSL_CERT_FILE` names a file without a certificate.
 pub(crate) fn system_roots() -> Result<RootCertStore, String> {
-    // The library would skip such a file, and each connection would then fail with "unknown issuer".
+    // The library would skip such a file, or a certificate after a byte order mark. Each connection would then fail
+    // with "unknown issuer".
+    let mut roots = RootCertStore::empty();
     let file = env::var_os("SSL_CERT_FILE").unwrap_or_default();
     if !file.is_empty() {
-        roots_in(Path::new(&file)).map_err(|failure| format!("SSL_CERT_FILE: {failure}"))?;
+        roots = roots_in(Path::new(&file)).map_err(|failure| format!("SSL_CERT_FILE: {failure}"))?;
     }
-    let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     Ok(roots)
 }
 
 /// Reads the CAs of a PEM file. A bundle may include old certificates that rustls can't parse, which aren't trusted.
 fn roots_in(path: &Path) -> Result<RootCertStore, Failure> {
-    let pem = fs::read(path).map_err(|error| Failure::unreadable(path, &error))?;
-    let certificates = CertificateDer::pem_slice_iter(&pem)
+    let pem = small_file::read_pem(path)?;
+    let certificates = CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(|_| Failure::usage(format!("{} is not a valid PEM file", path.display())))?;
     let mut roots = RootCertStore::empty();

@@ -341,7 +341,7 @@ impl LocalCluster {
 
     fn read_config(&self, node: &Node) -> Result<toml::Table, Failure> {
         let path = self.config_path(node);
-        let text = fs::read_to_string(&path).map_err(|error| Failure::unreadable(&path, &error))?;
+        let text = jangbu_program::small_file::read_toml(&path)?;
         text.parse::<toml::Table>().map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     }
 

@@ -55,7 +55,7 @@ pub(crate) async fn enroll(
     avoid_leadership_in: &[String],
     restore_command: &[String],
 ) -> Result<(), Failure> {
-    let parsed = small_file::read(settings)?.parse::<Table>();
+    let parsed = small_file::read_toml(settings)?.parse::<Table>();
     let mut settings = parsed.map_err(|error| Failure::usage(format!("{}: {error}", settings.display())))?;
     let volume = Volume::open(&pod.volume)?;
     loop {

@@ -71,7 +71,8 @@ pub(crate) struct Config {
 
 impl Config {
     pub(crate) fn read(path: &Path) -> Result<Config, Failure> {
-        toml::from_str(&small_file::read(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+        toml::from_str(&small_file::read_toml(path)?)
+            .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     }
 
     /// Returns the name of one of the release's objects.

@@ -11,7 +11,7 @@
 use std::{path::Path, time::Duration};
 
 use jangbu_client::{Account, AccountId};
-use jangbu_program::{Failure, text, time_zone::TimeZone};
+use jangbu_program::{Failure, small_file, text, time_zone::TimeZone};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use toml::Spanned;
 
@@ -159,7 +159,7 @@ struct SignalText {
 
 impl Config {
     pub(crate) fn read(path: &Path, built_in_features: &[String]) -> Result<Config, Failure> {
-        let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
+        let text = small_file::read_toml(path)?;
         Config::parse(&text, built_in_features).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     }
 

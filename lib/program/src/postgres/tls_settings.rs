@@ -6,8 +6,9 @@
 //! * An error names the parameter or the variable. It repeats neither the value, which may be a key instead of its
 //!   path, nor a line of the file.
 
-use std::{env, fmt::Display, fs, path::PathBuf, sync::Arc};
+use std::{env, fmt::Display, path::PathBuf, sync::Arc};
 
+use jangbu_transport::small_file;
 use tokio_postgres::config::SslMode;
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore,
@@ -149,7 +150,8 @@ impl PemFile {
     }
 
     fn read(&self) -> Result<Vec<u8>, Failure> {
-        fs::read(&self.path).map_err(|error| self.invalid(format!("failed to read the file: {error}")))
+        let text = small_file::read_pem(&self.path);
+        text.map(String::into_bytes).map_err(|error| self.invalid(format!("failed to read the file: {error}")))
     }
 
     fn invalid(&self, why: impl Display) -> Failure {

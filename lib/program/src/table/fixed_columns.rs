@@ -10,8 +10,8 @@ use crate::{failure::Failure, interruption, output::note};
 pub enum Columns<'a> {
     /// The table has a header, with these columns in any order.
     Named { required: &'a [&'a str], optional: &'a [&'a str], others: Others },
-    /// The table has no header, and has these columns in this order. A row may leave out the last ones. The first column
-    /// begins with a digit and contains no separator, which determines the table's separator.
+    /// The table has no header, and has these columns in this order. A row may leave out the last ones. The first
+    /// column begins with a digit and contains no separator, which determines the table's separator.
     Positional(&'a [&'a str]),
 }
 

@@ -231,8 +231,8 @@ impl LineCounter {
     }
 }
 
-/// A reader that keeps the bytes that it passes on, until they are consumed. It reports the end of the input once it holds
-/// more than a row may have.
+/// A reader that keeps the bytes that it passes on, until they are consumed. It reports the end of the input once it
+/// holds more than a row may have.
 struct Recorder<R> {
     source: R,
     bytes: Vec<u8>,

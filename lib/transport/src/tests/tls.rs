@@ -102,6 +102,16 @@ fn refusal(credentials: &TlsCredentials) -> String {
 }
 
 #[test]
+fn files_with_byte_order_marks_are_read_whole() {
+    let root = ca("root");
+    let marked = |pem: &str| format!("\u{feff}{pem}");
+    let (certificate, key) = certificate(&root, HOST, 2026..2027);
+    let bundle = marked(&ca("other").pem()) + &marked(&root.pem());
+    let files = Files::new(&bundle, &(marked(&certificate), marked(&key)));
+    assert!(files.open().faults(now()).is_empty());
+}
+
+#[test]
 fn a_certificate_that_others_refuse_replaces_none_that_they_accept() {
     let root = ca("root");
     let other = ca("other");

@@ -425,7 +425,8 @@ impl Own {
     /// identity.
     fn read(files: &CertificateFiles, name: Option<&OwnName>, ca: &Path) -> Result<Self, TlsFileError> {
         let chain = certificates(&files.certificate)?;
-        let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unreadable(&files.key, error))?;
+        let key =
+            PrivateKeyDer::from_pem_slice(&read_pem(&files.key)?).map_err(|error| unreadable(&files.key, error))?;
         check_key(&chain, &key, files)?;
 
         let info = certificate_info(&chain[0]).map_err(|message| unusable(&files.certificate, message))?;
@@ -543,12 +544,17 @@ fn read_cas(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
 
 /// Reads the certificates of a PEM file. Fails if the file has none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let sections = CertificateDer::pem_file_iter(path).map_err(|error| unreadable(path, error))?;
+    let text = read_pem(path)?;
+    let sections = CertificateDer::pem_slice_iter(&text);
     let certificates = sections.collect::<Result<Vec<_>, _>>().map_err(|error| unreadable(path, error))?;
     if certificates.is_empty() {
         return Err(unusable(path, "contains no certificate (PEM)"));
     }
     Ok(certificates)
+}
+
+fn read_pem(path: &Path) -> Result<Vec<u8>, TlsFileError> {
+    crate::small_file::read_pem(path).map(String::into_bytes).map_err(|error| unusable(path, error))
 }
 
 /// Describes a file that can't be read as PEM. The parser's own message for a malformed section quotes the section's

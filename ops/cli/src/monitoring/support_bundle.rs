@@ -183,7 +183,7 @@ impl Bundle {
     }
 
     fn add_config(&mut self, name: &str, path: &Path) {
-        let read = std::fs::read_to_string(path).map_err(|error| error.to_string());
+        let read = jangbu_transport::small_file::read_toml(path).map_err(|error| error.to_string());
         // The parser's error would quote the line, which may contain a secret.
         let parsed = read.and_then(|text| text.parse::<toml::Table>().map_err(|_| "it is not valid TOML".to_string()));
         let mut table = match parsed {

@@ -27,7 +27,7 @@ use jangbu_program::{
     failure::Failure,
     issuer::{self, CertificateInfo, Files},
     output::{self, Output},
-    text,
+    small_file, text,
 };
 use jangbu_proto::identity::{Grant, Identity, Roles};
 use serde::Serialize;
@@ -206,9 +206,9 @@ fn show(output: Output, files: &[PathBuf]) -> Result<(), Failure> {
 }
 
 fn describe_file(file: &Path) -> Result<Shown, Failure> {
-    let pem = std::fs::read(file).map_err(|error| Failure::unreadable(file, &error))?;
+    let pem = small_file::read_pem(file)?;
     let CertificateInfo { identity, hosts, ca, expires_at_s } =
-        issuer::read(&pem).map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?;
+        issuer::read(pem.as_bytes()).map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?;
     let identity = match Identity::from_uri(&identity) {
         Ok(parsed) => parsed.to_string(),
         // A common name or a malformed URI is shown as the certificate has it.

@@ -11,7 +11,7 @@ use std::{
     path::Path,
 };
 
-use jangbu_program::{failure::Failure, small_file::BYTE_ORDER_MARK, text, time_zone::TimeZone};
+use jangbu_program::{failure::Failure, small_file, text, time_zone::TimeZone};
 use jangbu_proto::{
     chart::{ASSIGNED_CODE_MIN, PAYMENT_KIND},
     convert::{u128_from_wire, u128_to_wire},
@@ -73,10 +73,7 @@ struct TransferEntry {
 
 /// Reads a TOML file, which may begin with a byte order mark.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
-    let bytes = std::fs::read(path).map_err(|error| Failure::unreadable(path, &error))?;
-    let text = String::from_utf8(bytes)
-        .map_err(|_| invalid(path, "the file has another encoding, such as UTF-16").advise("save it as UTF-8"))?;
-    toml::from_str(text.trim_start_matches(BYTE_ORDER_MARK))
+    toml::from_str(&small_file::read_toml(path)?)
         .map_err(|error| invalid(path, error.to_string().replace('\r', "").trim_end()))
 }
 
