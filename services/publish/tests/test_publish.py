@@ -514,7 +514,7 @@ class Restores(Case):
     def test_a_rewind_into_a_chain_continues_directly_after_its_cursor(self):
         world = self.world
         world.pay_chains(1, length=3)
-        world.jangbu("backup", "run", "backup")
+        world.jangbu("backup", "run", "backup", "--unencrypted")
         world.pay(1)
         world.publisher(*execute("--from", "start", "--once")).finish()
         world.restore("backup", node=2)
@@ -526,7 +526,7 @@ class Restores(Case):
     def test_after_a_lossless_restore_a_restart_is_enough(self):
         world = self.world
         world.pay(5)
-        world.jangbu("backup", "run", "backup")
+        world.jangbu("backup", "run", "backup", "--unencrypted")
         publisher = world.publisher(*execute("--from", "start"))
         wait_for("the events before the restore", lambda: world.applied_count() == 5)
         world.restore("backup", node=2)
@@ -539,7 +539,7 @@ class Restores(Case):
     def test_a_lost_tail_stops_the_publisher_until_it_is_rewound_to_the_last_common_event(self):
         world, nats = self.world, Nats(self.world)
         world.pay(5)
-        world.jangbu("backup", "run", "backup")
+        world.jangbu("backup", "run", "backup", "--unencrypted")
         world.pay(3)
         lost = world.events()
         common, sinks = lost[4]["cursor"], (execute, nats.sink)
@@ -578,9 +578,9 @@ class Restores(Case):
             return [world.publisher(*sink("--once", *options)).finish(code) for sink in sinks]
 
         world.pay(5)
-        world.jangbu("backup", "run", "old")
+        world.jangbu("backup", "run", "old", "--unencrypted")
         world.pay(3)
-        world.jangbu("backup", "run", "new")
+        world.jangbu("backup", "run", "new", "--unencrypted")
         cursors = [event["cursor"] for event in world.events()]
         common, named = cursors[4], cursors[7]
         node = world.restore("old", node=2)
@@ -627,7 +627,7 @@ class Restores(Case):
 
         world.pay(3, ledger=410)
         world.pay(9)
-        world.jangbu("backup", "run", "backup")
+        world.jangbu("backup", "run", "backup", "--unencrypted")
         common = world.events()[-1]["cursor"]
         pay_and_publish("--from", "start")
         world.restore("backup", node=2)
