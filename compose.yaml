@@ -1,6 +1,7 @@
 # A cluster of three nodes and the console, for development and for an application's tests:
 #
 #   docker compose up --wait      builds the image if it is missing, and returns when the cluster serves
+#   docker compose logs console   shows the console's URL
 #   docker compose down           stops it; `--volumes` also deletes its data
 #
 # The nodes use plain text and authenticate no one, so their ports are published only on 127.0.0.1. Don't keep real

@@ -1,6 +1,7 @@
 """A developer starts compose.yaml, and uses it as "With Docker Compose" in docs/operating/install.md says."""
 
 import json
+import re
 import secrets
 import tempfile
 import unittest
@@ -75,10 +76,14 @@ class Compose(unittest.TestCase):
         self.engine.execute(APPLICATION, "jangbu", "--endpoints=node3:7400", *self.jangbu_payment())
         self.assert_payments(2)
 
-    def test_the_console_shows_the_books_but_not_to_another_site(self):
-        self.assertIn(str(self.payee), get(f"{CONSOLE}/api/accounts?ledger=700"))
+    def test_the_console_shows_the_books_only_with_the_token_in_its_log(self):
+        [token] = re.findall(rf"{CONSOLE}/#token=(\S+)", self.engine.processes["console"].output())
+        accounts = f"{CONSOLE}/api/accounts?ledger=700"
+        self.assertIn(str(self.payee), get(accounts, authorization=f"Bearer {token}"))
+        with self.assertRaisesRegex(urllib.error.HTTPError, "401"):
+            get(accounts)
         with self.assertRaisesRegex(urllib.error.HTTPError, "403"):
-            get(f"{CONSOLE}/api/accounts?ledger=700", host="other.example:7480")
+            get(accounts, authorization=f"Bearer {token}", host="other.example:7480")
 
     def test_payments_go_on_without_a_node_and_survive_a_restart(self):
         self.engine.kill("node1")

@@ -70,7 +70,7 @@ const CONNECTIONS_MAX: usize = 200;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  # for local use, at http://127.0.0.1:7480
+  # for local use: open the URL that it prints
   jangbu console
   # for a team: each user signs in with a token, which determines what they can see
   jangbu console --listen 10.0.0.9:443 --listen-cert console.crt --listen-key console.key
@@ -78,7 +78,7 @@ const CONNECTIONS_MAX: usize = 200;
   jangbu console --listen 127.0.0.1:7480 --oidc-issuer https://login.example.com \\
     --oidc-client-id jangbu --oidc-redirect-url https://console.example.com/
 
-Without --listen, the console uses your credentials, and anyone logged in to this machine can access it.
+Without --listen, the console uses your credentials, and requires the random token in the URL that it prints.
 See docs/operating/console.md.")]
 pub struct Arguments {
     /// The port to listen on at 127.0.0.1. Use 0 for any free port.
@@ -121,8 +121,7 @@ impl Arguments {
         let sign_in = SignIn::new(&self.sign_in, global.timeout)?;
         let transport = self.transport(global)?;
         let listener = transport.listen(address.clone()).await.during(|| format!("listening on {address}"))?;
-        let scheme = if self.listen_cert.is_some() { "https" } else { "http" };
-        let serving = Serving { url: format!("{scheme}://{}/", listener.address) };
+        let serving = Serving { url: self.url(&listener.address, &viewers) };
         output::show(global.output, &serving, |serving| format!("{}\npress Ctrl-C to stop", serving.url))?;
         let mut shutdown = interruption::graceful_shutdown("");
         let console = Arc::new(Console::new(viewers, sign_in));
@@ -136,7 +135,22 @@ impl Arguments {
         Ok(())
     }
 
-    /// Returns the address of a console that shows everyone what the command's own credentials allow.
+    /// Returns the URL at which a browser opens a console that listens on `address`.
+    fn url(&self, address: &str, viewers: &Viewers) -> String {
+        let Viewers::Own { token, .. } = viewers else {
+            let scheme = if self.listen_cert.is_some() { "https" } else { "http" };
+            return format!("{scheme}://{address}/");
+        };
+        let mut address: SocketAddr = address.parse().expect("it is the bound form of an IP address");
+        if !address.ip().is_loopback() {
+            // With --bind, the browser connects to the container's published port.
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        // A browser never sends a fragment, so the token stays out of logs and referrers.
+        format!("http://{address}/#token={}", token.reveal())
+    }
+
+    /// Returns the address of a console that uses the command's own credentials.
     fn own_address(&self, global: &GlobalOptions) -> Result<SocketAddr, Failure> {
         let ip = self.bind.unwrap_or(Ipv4Addr::LOCALHOST.into());
         if !ip.is_loopback() && !global.credentials()?.are_none() {

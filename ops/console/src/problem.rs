@@ -11,7 +11,8 @@ use serde::Serialize;
 pub(crate) struct Problem {
     #[serde(skip)]
     pub(crate) status: StatusCode,
-    /// The kind of failure: `sign_in`, `denied`, `suspended`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
+    /// The kind of failure: `sign_in`, `no_token`, `denied`, `suspended`, `absent`, `unavailable`, `busy`, `too_long`
+    /// or `error`.
     kind: &'static str,
     message: String,
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! /, /accounts/ID, /transfers/ID, …    the page, which reads its own address
 //! /assets/NAME                         scripts, styles, the runbook
-//! /api/sign-in, /api/sign-in/…         the only calls that need no credentials
+//! /api/sign-in, /api/sign-in/…         the only calls of a team's console that need no token
 //! /api/…                               JSON: ids, amounts and timestamps are decimal strings
 //! ```
 //!
@@ -89,11 +89,7 @@ impl Handler for Console {
         async move {
             let path = head.uri.path();
             let answer = match path.strip_prefix("/api/") {
-                Some(call) => match self.check_origin(&head) {
-                    Ok(()) if call.starts_with("sign-in") => self.sign_in_call(&head.method, call, body).await,
-                    Ok(()) => self.call(&head, call).await,
-                    Err(problem) => Err(problem),
-                },
+                Some(call) => self.api(&head, call, body).await,
                 None => page(&head.method, path),
             };
             let mut response = answer.unwrap_or_else(|problem| json(problem.status, &problem));
@@ -159,14 +155,25 @@ impl Console {
         Console { viewers, sign_in, summing: Mutex::default() }
     }
 
+    /// Checks and routes a request for `/api/CALL`.
+    async fn api(&self, head: &http::request::Parts, call: &str, body: RequestBody) -> Answer {
+        self.check_origin(head)?;
+        self.viewers.check_own_token(bearer_token(&head.headers))?;
+        if call.starts_with("sign-in") {
+            self.sign_in_call(&head.method, call, body).await
+        } else {
+            self.call(head, call).await
+        }
+    }
+
     /// Refuses a request that a page of another site has sent, judging by the headers that browsers add.
     fn check_origin(&self, head: &http::request::Parts) -> Result<(), Problem> {
         let refused = |what: &str| Err(Problem::new(StatusCode::FORBIDDEN, "error", what));
         let text = |name| head.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
         let authority = head.uri.authority().map(|authority| authority.as_str());
         let Some(host) = text(HOST).or(authority) else { return refused("the request is missing the Host header") };
-        // Without tokens, another site could point its own name at this machine (DNS rebinding) and read the data.
-        if matches!(self.viewers, Viewers::Own(_)) && !is_this_machine(host) {
+        // Another site can point its own name at this machine (DNS rebinding).
+        if matches!(self.viewers, Viewers::Own { .. }) && !is_this_machine(host) {
             return refused("this console accepts requests only for 127.0.0.1 and localhost");
         }
         let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);
@@ -481,9 +488,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_local_console_accepts_only_its_own_token() {
+        let [first, second] = [console(), console()];
+        let Viewers::Own { token, .. } = &first.viewers else { panic!("it uses its own credentials") };
+        let token = token.reveal();
+        assert!(first.viewers.check_own_token(Some(token)).is_ok());
+        assert!(second.viewers.check_own_token(Some(token)).is_err(), "each start has a new token");
+        for wrong in [None, Some(""), Some(&token[1..])] {
+            assert!(first.viewers.check_own_token(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[tokio::test]
     async fn a_trial_balance_excludes_only_those_of_its_ledger() {
         let console = console();
-        let viewer = console.viewers.find(None).await.expect("it needs no token").expect("it is the command's own");
+        let viewer = console.viewers.find(None).await.expect("no node is asked").expect("it is the command's own");
         let client = viewer.global.client().expect("it connects later");
         // `None`: it runs, and waits for the node.
         let refusal = |ledger: u32| {

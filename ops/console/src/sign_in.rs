@@ -271,7 +271,7 @@ fn provider_problem(why: impl Display) -> Problem {
 }
 
 /// Returns 256 bits from a cryptographic generator, as text for a URL.
-fn random_text() -> String {
+pub(crate) fn random_text() -> String {
     URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
 }
 

@@ -16,6 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use aws_lc_rs::constant_time;
+use http::StatusCode;
 use jangbu_client::{Client, ClientError, Consistency, reason};
 use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{AccountId, QueryFilter, TIMESTAMP_MAX};
@@ -26,6 +28,7 @@ use tokio::{sync::Semaphore, task::JoinSet};
 use crate::{
     cluster::Watch,
     problem::{Problem, is_suspended},
+    sign_in::random_text,
 };
 
 /// The most tokens whose viewers are kept. A token that is no longer accepted is evicted first, then the least recently
@@ -42,7 +45,9 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 const CUT_OFF_FOR: Duration = Duration::from_secs(5);
 
 pub enum Viewers {
-    Own(Arc<Viewer>),
+    /// The command's own credentials, for a browser that sends `token`, which the console prints in its URL.
+    Own { viewer: Arc<Viewer>, token: Secret },
+    /// The credentials that each browser sends.
     Tokens { global: Box<GlobalOptions>, known: Mutex<HashMap<String, Arc<Viewer>>>, checks: Semaphore },
 }
 
@@ -65,7 +70,7 @@ pub fn no_ca() -> Failure {
 
 impl Viewers {
     pub fn with_own_credentials(global: &GlobalOptions) -> Result<Viewers, Failure> {
-        Ok(Viewers::Own(Arc::new(Viewer::new(global)?)))
+        Ok(Viewers::Own { viewer: Arc::new(Viewer::new(global)?), token: Secret::new(random_text()) })
     }
 
     pub fn with_tokens(global: &GlobalOptions) -> Result<Viewers, Failure> {
@@ -77,11 +82,22 @@ impl Viewers {
         })
     }
 
+    /// Refuses a request to a console with its own credentials unless it has the token of the printed URL. Every user
+    /// of the machine can connect to the port.
+    pub(crate) fn check_own_token(&self, sent: Option<&str>) -> Result<(), Problem> {
+        let Viewers::Own { token, .. } = self else { return Ok(()) };
+        let sent = sent.unwrap_or_default();
+        constant_time::verify_slices_are_equal(sent.as_bytes(), token.reveal().as_bytes()).map_err(|_| {
+            let message = "the console's token is missing or wrong: open the URL that `jangbu console` printed";
+            Problem::new(StatusCode::UNAUTHORIZED, "no_token", message)
+        })
+    }
+
     /// Returns the viewer for a request, or `None` if the browser has to send a well-formed token. A new token is
     /// checked by a node before its viewer is kept.
     pub(crate) async fn find(&self, token: Option<&str>) -> Result<Option<Arc<Viewer>>, Problem> {
         let (global, known, checks) = match self {
-            Viewers::Own(viewer) => return Ok(Some(viewer.clone())),
+            Viewers::Own { viewer, .. } => return Ok(Some(viewer.clone())),
             Viewers::Tokens { global, known, checks } => (global, known, checks),
         };
         let Some(token) = token.and_then(|token| well_formed(token.trim())) else { return Ok(None) };

@@ -55,7 +55,7 @@ let known;
 /** Processes that run until the end. */
 const running = [];
 
-/** Starts a console; returns its address. */
+/** Starts a console; returns the URL that it prints. */
 async function serve(...options) {
   const { JANGBU_CA, JANGBU_CERT, JANGBU_KEY } = credentialsOf("auditor");
   const credentials = ["--ca", JANGBU_CA];
@@ -72,7 +72,9 @@ async function serve(...options) {
 }
 
 /** A browser's page that notes what it mustn't do: load from elsewhere, fail, set cookies. */
-async function open(address, { language = "en", viewport = DESK, ...options } = {}) {
+async function open(url, { language = "en", viewport = DESK, ...options } = {}) {
+  const { origin, hash } = new URL(url);
+  const address = `${origin}/`;
   const context = await browser.newContext({ viewport, locale: language, timezoneId: "Asia/Seoul", ...options });
   context.setDefaultTimeout(DEADLINE_MS);
   const page = await context.newPage();
@@ -94,7 +96,8 @@ async function open(address, { language = "en", viewport = DESK, ...options } = 
   return {
     page,
     words,
-    visit: (path) => page.goto(address + path),
+    // Only the first visit has a local console's token.
+    visit: (path) => page.goto(address + path + (page.url() === "about:blank" ? hash : "")),
     see: (text) => page.getByText(text, { exact: false }).first().waitFor(),
     end: async () => {
       assert.deepEqual(faults, []);
@@ -1050,6 +1053,44 @@ test("idle connections do not use up the file descriptors", async () => {
   const count = readdirSync(`/proc/${running.at(-1).pid}/fd`).length;
   for (const socket of sockets) socket.destroy();
   assert.ok(count < sockets.length, `${count} are open`);
+});
+
+test("every call of a local console requires the token of its URL", async () => {
+  const { origin, hash } = new URL(await serve("--port", "0"));
+  const status = async (path, headers) => (await fetch(`${origin}/api/${path}`, { headers })).status;
+  const bearer = (fragment) => ({ authorization: fragment.replace("#token=", "Bearer ") });
+  const other = new URL(await serve("--port", "0"));
+  for (const path of ["session", "status", "accounts", `transfers/${known.refunded}`, "sign-in"]) {
+    assert.equal(await status(path, {}), 401, path);
+    assert.equal(await status(path, bearer(other.hash)), 401, path);
+    assert.equal(await status(path, bearer(hash)), 200, path);
+  }
+});
+
+test("a local console asks for its URL, and then works after a reload and in a new tab", async () => {
+  for (const language of ["en", "ko"]) {
+    const url = await serve("--port", "0");
+    const { origin } = new URL(url);
+    const { page, words, visit, see, end } = await open(origin, { language });
+    await visit("");
+    await see(words["why.no_token"].replaceAll("`", ""));
+
+    await page.goto(url);
+    await see(words["verdict.well"]);
+    assert.equal(page.url(), `${origin}/`, "a copied address has no token");
+    await page.reload();
+    await see(words["verdict.well"]);
+    assert.equal(await page.getByRole("button", { name: words.sign_out }).count(), 0);
+
+    const opened = page.context().waitForEvent("page");
+    await page.locator("nav a[href='/accounts']").click({ button: "middle" });
+    const tab = await opened;
+    await tab.locator("main a[href^='/accounts/']").first().waitFor();
+
+    await tab.goto(new URL(await serve("--port", "0")).origin);
+    assert.deepEqual(await tab.evaluate(() => Object.keys(localStorage)), [], "another port can't read the token");
+    await end();
+  }
 });
 
 test("a console with credentials of its own binds to no address that other machines reach", () => {

@@ -2,6 +2,12 @@
 
 let token = "";
 
+/**
+ * The key of a local console's token. Unlike `sessionStorage`, `localStorage` is shared with new tabs, and unlike a
+ * cookie it isn't shared with other ports. The token is useless once that console has exited.
+ */
+const LOCAL_TOKEN_KEY = "jangbu.local-token";
+
 /** The pause before a call is repeated that the server was too busy for. A trial balance takes much longer. */
 const BUSY_PAUSE_MS = 500;
 
@@ -10,6 +16,15 @@ export function setToken(text) {
 }
 
 export const hasToken = () => token !== "";
+
+/** Moves a local console's token from the address to the browser's storage. Returns whether the address had a token. */
+export function takeLocalToken() {
+  const found = /^#token=([\w-]+)$/.exec(location.hash);
+  if (!found) return false;
+  localStorage.setItem(LOCAL_TOKEN_KEY, found[1]);
+  history.replaceState(null, "", location.pathname + location.search);
+  return true;
+}
 
 /**
  * A failed call. Its `kind` comes from the server, such as `sign_in`, `denied`, `absent`, `unavailable`, `too_long` or
@@ -24,7 +39,8 @@ export class Problem extends Error {
 
 /** Returns the JSON response of `/api/PATH`, or throws a `Problem`. Repeats the call while the server is busy. */
 export async function call(path, { method = "GET", json, signal } = {}) {
-  const headers = token ? { authorization: `Bearer ${token}` } : {};
+  const bearer = token || localStorage.getItem(LOCAL_TOKEN_KEY);
+  const headers = bearer ? { authorization: `Bearer ${bearer}` } : {};
   let response;
   try {
     response = await fetch(`/api/${path}`, { method, headers, body: JSON.stringify(json), signal });

@@ -1,7 +1,7 @@
 /** The frame around all pages: which page an address shows, the search field, the language, signing in. */
 
 import { html, nothing, render } from "./lit-html.js";
-import { call, hasToken, setToken } from "./api.js";
+import { call, hasToken, setToken, takeLocalToken } from "./api.js";
 import { addAccountNames, language, setAccountNames, setLanguage, setLedgers, t } from "./format.js";
 import { problemText, rich } from "./parts.js";
 import { beginSignIn, finishSignIn, isBackFromProvider, signOut } from "./sign-in.js";
@@ -293,6 +293,7 @@ async function openSession() {
 }
 
 async function start() {
+  takeLocalToken();
   try {
     if (isBackFromProvider()) person = await finishSignIn();
   } catch (failure) {
@@ -323,6 +324,11 @@ document.addEventListener("keydown", (event) => {
 
 addEventListener("popstate", () => {
   if (session) open();
+});
+
+// Pasting the console's URL into a tab that already shows the console changes only the fragment.
+addEventListener("hashchange", () => {
+  if (takeLocalToken()) location.reload();
 });
 update();
 start();

@@ -18,6 +18,7 @@ export default {
   "why.suspended": "An operator has suspended your identity, so the cluster refuses your requests. Another operator can resume it with `jangbu resume identity`.",
   "why.unavailable": "No node can serve this request right now. Reload the page to try again.",
   "why.too_long": "The request timed out after one minute. Choose a single ledger or a later day, or use `jangbu balances --at TIME --by code`.",
+  "why.no_token": "Open the complete URL that `jangbu console` printed when it started. The URL contains a token that changes at each start. With Docker Compose, `docker compose logs console` shows the URL.",
   "why.gone": "The console is unreachable. Check that `jangbu console` is still running.",
   "stale": "The cluster has no quorum. This data is as of {when}, so later payments may be missing.",
 

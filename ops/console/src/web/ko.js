@@ -18,6 +18,7 @@ export default {
   "why.suspended": "운영자가 현재 ID를 정지하여 클러스터가 요청을 거부합니다. 다른 운영자가 `jangbu resume identity`로 정지를 해제할 수 있습니다.",
   "why.unavailable": "지금 응답할 수 있는 노드가 없습니다. 잠시 후 새로고침해 주세요.",
   "why.too_long": "1분 안에 끝나지 않았습니다. 원장 하나나 더 가까운 날짜를 고르거나, `jangbu balances --at TIME --by code`를 사용하세요.",
+  "why.no_token": "`jangbu console`이 시작할 때 출력한 주소 전체를 여세요. 주소에 포함된 토큰은 콘솔을 시작할 때마다 바뀝니다. Docker Compose에서는 `docker compose logs console`로 주소를 확인할 수 있습니다.",
   "why.gone": "콘솔이 응답하지 않습니다. `jangbu console`이 실행 중인지 확인하세요.",
   "stale": "과반수 노드와 연결되지 않아 {when} 기준 상태를 보여 줍니다. 이후 거래는 빠져 있을 수 있습니다.",
 

@@ -63,7 +63,7 @@ function waiting() {
 
 export function problemText(problem) {
   if (!problem) return nothing;
-  const isTranslated = ["denied", "suspended", "unavailable", "too_long", "gone"].includes(problem.kind);
+  const isTranslated = ["denied", "suspended", "unavailable", "too_long", "gone", "no_token"].includes(problem.kind);
   // A role that sees less is not a failure.
   const style = problem.kind === "denied" ? "note" : "note bad";
   const text = isTranslated ? rich(t(`why.${problem.kind}`)) : problem.message;
