@@ -78,7 +78,7 @@ url=http://$(address service.log '')
 api=$url/v1 operator=http://$(address service.log 'operator: ')/v1 id=1000
 
 jangbu-vouchers paper print --terms terms.toml --secret-file vouchers.secret --signing-key sign.key \
-    --url "$url" --series DEMO --amount 10000 --count 20 >notes.csv
+    --url "$url" --series DEMO --amount 10000 --count 20 --out notes.csv >/dev/null
 for number in {1..10}; do sell 8 "$number"; done
 buy 7 100000; buy 8 50000
 pay 7 12 18000; pay 7 13 12000; pay 8 14 9000; redeem 12 1

@@ -4,6 +4,7 @@
 //! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
 
 use std::{
+    fmt::Write as _,
     io::{BufWriter, IsTerminal as _, Write as _},
     path::PathBuf,
 };
@@ -20,13 +21,13 @@ use jangbu_vouchers::{
 };
 use serde_json::json;
 
-use crate::{Cluster, Error, Files, parse};
+use crate::{Cluster, Error, Files, create_private, read};
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:
   jangbu-vouchers paper new-key sign.key          # add the output to terms.toml: paper_keys = [\"…\"]
   jangbu-vouchers paper print --terms terms.toml --signing-key sign.key --url https://vouchers.example \\
-    --series 2026-A --amount 10000 --count 10000 > notes.csv
+    --series 2026-A --amount 10000 --count 10000 --out notes.csv
   jangbu-vouchers paper cancel --terms terms.toml 2026-A-10000-0000017
   jangbu-vouchers paper expire --terms terms.toml")]
 pub(crate) enum Paper {
@@ -35,8 +36,8 @@ pub(crate) enum Paper {
         /// The file to create. It must not already exist. Don't store it on the hosts that run `serve`.
         file: PathBuf,
     },
-    /// Output notes as CSV for the printer. Doesn't need a cluster or record anything, because a note has no value
-    /// until it is sold. Once it is sold, its codes are as valuable as cash.
+    /// Write notes to a CSV file for the printer. Doesn't need a cluster or record anything, because a note has no
+    /// value until it is sold. Once it is sold, its codes are as valuable as cash.
     Print(Print),
     /// Permanently cancel stolen notes. The value of a sold note goes to the budget. Exits with code 7 if a note was
     /// already redeemed.
@@ -78,6 +79,9 @@ pub(crate) struct Print {
     /// The number of the first note. Printing the same series, amount and number again produces the same note.
     #[arg(long, default_value_t = 1)]
     first: u32,
+    /// The file to create, which only its owner can read. It must not already exist.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
 }
 
 #[derive(Args)]
@@ -188,7 +192,7 @@ async fn cancel_notes(cluster: &Cluster, serials: Vec<Serial>, may_be_unsold: bo
 }
 
 impl Print {
-    /// Checks the signing key, the URL and the serials, and then prints a row of CSV for each note.
+    /// Checks the signing key, the URL and the serials, and then writes a row of CSV for each note.
     fn run(self) -> Result<(), Error> {
         let scheme = self.files.scheme()?;
         let key = read_secret(&self.signing_key, SigningKey::parse)?;
@@ -211,22 +215,26 @@ impl Print {
         let last = self.first.saturating_add(self.count - 1);
         Serial::new(&self.series, self.amount, last).map_err(Failure::usage)?;
 
-        let mut output = BufWriter::new(Stdout);
-        writeln!(output, "serial,amount,short_code,url")?;
+        let mut csv = String::from("serial,amount,short_code,url\n");
         for number in self.first..=last {
             let serial = Serial::new(&self.series, self.amount, number)?;
             let short_code = serial.short_code(&chart);
             let code = key.code(scheme.ledger, serial);
-            writeln!(output, "{serial},{},{short_code},{url}/merchant#{code}", self.amount)?;
+            writeln!(csv, "{serial},{},{short_code},{url}/merchant#{code}", self.amount)?;
         }
-        Ok(output.flush()?)
+        create_private(&self.out, &csv)?;
+        let text = format!("wrote {} note(s) to {}", self.count, self.out.display());
+        Ok(print(&json!({"notes": self.count}), &text)?)
     }
 }
 
 impl Settle {
     /// Books the bank's answer if `--result` is given. Otherwise settles the day, and prints its payout file.
     pub(crate) async fn run(self) -> Result<(), Error> {
-        let answer = self.result.map(|path| parse(&path, PayoutFile::parse)).transpose()?;
+        let answer = match &self.result {
+            Some(path) => Some(PayoutFile::read(&path.display().to_string(), &read(path)?)?),
+            None => None,
+        };
         let vouchers = self.cluster.checked_for_job().await?;
         let mut output = BufWriter::new(Stdout);
         if let Some(answer) = answer {

@@ -16,6 +16,7 @@
 //! serial, note                   serials and codes of paper
 //! audit                         checks the rules over the whole ledger
 //! opening                       converts the lots of another operator, for an import
+//! lists, cell                   the operator's lists of shops and wallets; numbers and dates in tables
 //! chart, transaction, secret     accounts and transactions, with ids that are derived from the secret
 //! actor, terms, day              who calls; the dated terms of the scheme; the calendar
 //! ```
@@ -26,10 +27,12 @@ pub mod actor;
 pub mod api;
 pub mod audit;
 pub mod bank;
+mod cell;
 pub mod chart;
 mod day;
 pub mod json;
 pub mod ledger;
+pub mod lists;
 pub mod lots;
 pub mod metrics;
 pub mod note;

@@ -4,7 +4,8 @@
 mod commands;
 
 use std::{
-    io::{BufWriter, Read as _, Write as _},
+    fmt::Write as _,
+    io::{Read as _, Write as _},
     net::SocketAddr,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -14,7 +15,7 @@ use std::{
 
 use clap::{Arg, Args, Parser, Subcommand};
 use futures_util::future::try_join_all;
-use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, Text, system_clock, system_entropy};
+use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, system_clock, system_entropy};
 use jangbu_program::{
     atomic_file, connection,
     credentials::open_token_file,
@@ -26,15 +27,14 @@ use jangbu_program::{
     small_file::{self, read_secret},
     text,
 };
-use jangbu_proto::json::parse_number;
 use jangbu_vouchers::{
     api::{self, Access, Api},
     audit::Audit,
     bank::http::{self, HttpBank},
-    chart,
+    chart, lists,
     metrics::Metrics,
     notices::Notices,
-    opening::Import,
+    opening::{self, Import},
     recovery::ABANDONED_AFTER,
     secret::Secret,
     service::{Failure, PURCHASES_MAX, Shop, Vouchers},
@@ -90,8 +90,8 @@ enum Command {
     Setup {
         #[command(flatten)]
         cluster: Cluster,
-        /// A file with one merchant per line, or `-` for standard input. Each line has the form `12`, `12,Shop name`,
-        /// or `12/5,Shop name`, where 5 is the trade number. The name and trade can't be changed later.
+        /// A CSV file without a header, or `-` for standard input. Each row has the form `12`, `12,Shop name`, or
+        /// `12/5,Shop name`, where 5 is the trade number. The name and trade can't be changed later.
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
@@ -116,18 +116,14 @@ enum Command {
     PrepareImport {
         #[command(flatten)]
         cluster: Cluster,
-        /// A CSV file with the header wallet,lot,remaining,purchase_amount,subsidy,purchase_day, or `-` for standard
-        /// input. A lot whose last three cells are empty isn't refundable.
+        /// A CSV file with the columns wallet, lot, remaining, purchase_amount, subsidy and purchase_day, or `-` for
+        /// standard input. A lot without the last three values isn't refundable.
         lots: PathBuf,
         /// The directory to write the two files to. It must not already exist.
         #[arg(long)]
         out: PathBuf,
     },
     /// Print the ledger ids of wallets or merchants as CSV, for imports and freezes.
-    ///
-    /// Protect the output for wallets as you would cash. Anyone who has an unused opening_transfer_id and write access
-    /// to the ledger can credit that wallet up to the holding cap. The audit doesn't report this as a breach. It only
-    /// shows a higher opening_balances total, which must stay constant after the imports.
     Ids {
         #[command(flatten)]
         cluster: Cluster,
@@ -137,6 +133,11 @@ enum Command {
         /// A file of merchants, in the same format as for `setup`.
         #[arg(long)]
         merchants: Option<PathBuf>,
+        /// Write the wallets' ids to this new file, which only its owner can read, and add opening_transfer_id. Anyone
+        /// who has an unused opening_transfer_id and write access to the ledger can credit that wallet up to the
+        /// holding cap.
+        #[arg(long, value_name = "FILE", conflicts_with = "merchants")]
+        out: Option<PathBuf>,
     },
     /// Check the entire ledger against the rules. Exits with code 3 if a rule is violated.
     Audit {
@@ -290,7 +291,8 @@ impl Cluster {
 
 impl Files {
     fn scheme(&self) -> Result<Scheme, Error> {
-        parse(&self.terms, Scheme::parse)
+        let scheme = Scheme::parse(&small_file::read_toml(&self.terms)?);
+        Ok(scheme.map_err(|error| failure::Failure::usage(format!("{}: {error}", self.terms.display())))?)
     }
 
     fn secret(&self) -> Result<Secret, Error> {
@@ -327,7 +329,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::NewSecret { file } => atomic_file::create_line(&file, 0o600, &Secret::generate())?,
         Command::Setup { cluster, merchants } => {
             let merchants = match merchants {
-                Some(path) => parse_lines(&path, parse_merchant)?,
+                Some(path) => lists::read_shops(&path)?,
                 None => Vec::new(),
             };
             let vouchers = cluster.vouchers(cluster.connect(&ReadReplicas::default())?, "")?;
@@ -341,7 +343,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Expire(command) => command.run().await?,
         Command::Settle(command) => command.run().await?,
         Command::PrepareImport { cluster, lots, out } => prepare_import(&cluster, &lots, &out).await?,
-        Command::Ids { cluster, wallets, merchants } => print_ids(&cluster, wallets, merchants).await?,
+        Command::Ids { cluster, wallets, merchants, out } => write_ids(&cluster, wallets, merchants, out).await?,
         Command::Audit { cluster, bank } => audit(&cluster, bank).await?,
         Command::Bank { listen } => {
             let served = http::serve(bind(resolve(&listen).await?, false)?, system_entropy());
@@ -494,18 +496,9 @@ async fn recover(api: &Api) -> Failure {
 /// Checks a file of lots, also against what the wallets hold, and writes the files for `jangbu import` to `out`.
 async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<(), Error> {
     let vouchers = cluster.checked().await?;
-    let invalid = |problems: Vec<String>| {
-        failure::Failure::usage(format!(
-            "{} is invalid, so nothing was written:\n{}",
-            lots.display(),
-            problems.join("\n")
-        ))
-    };
-    let import = Import::read(&read(lots)?, &vouchers.chart, &vouchers.scheme, vouchers.today()).map_err(invalid)?;
-    let problems = vouchers.check_import(&import).await?;
-    if !problems.is_empty() {
-        return Err(invalid(problems).into());
-    }
+    let name = lots.display().to_string();
+    let import = Import::read(&name, &read(lots)?, &vouchers.chart, &vouchers.scheme, vouchers.today())?;
+    opening::refuse_problems(&name, &vouchers.check_import(&import).await?)?;
 
     let write_files = || {
         std::fs::create_dir(out)?;
@@ -517,28 +510,41 @@ async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<()
     Ok(print(&counts, &summary)?)
 }
 
-/// Prints the ledger's ids of the wallets or the merchants in a file, as CSV.
-async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Option<PathBuf>) -> Result<(), Error> {
+/// Writes the ledger's ids of the wallets or the merchants in a file as CSV, to `out` or to standard output. The ids of
+/// opening transfers are worth money, so they are written only to `out`.
+async fn write_ids(
+    cluster: &Cluster,
+    wallets: Option<PathBuf>,
+    merchants: Option<PathBuf>,
+    out: Option<PathBuf>,
+) -> Result<(), Error> {
     let vouchers = cluster.checked().await?;
     let chart = &vouchers.chart;
-    let mut output = BufWriter::new(Stdout);
+    let mut csv = String::new();
     if let Some(path) = wallets {
-        let wallets: Vec<u128> = parse_lines(&path, parse_number)?;
-        writeln!(output, "wallet,account_id,trust_account_id,opening_transfer_id")?;
-        for number in wallets {
+        let opening_column = if out.is_some() { ",opening_transfer_id" } else { "" };
+        writeln!(csv, "wallet,account_id,trust_account_id{opening_column}")?;
+        for number in lists::read_wallets(&path)? {
             let account = chart.wallet(number);
-            writeln!(output, "{number},{account},{},{}", chart.trust, chart.opening_id(account, 0))?;
+            write!(csv, "{number},{account},{}", chart.trust)?;
+            if out.is_some() {
+                write!(csv, ",{}", chart.opening_id(account, 0))?;
+            }
+            csv.push('\n');
         }
     }
     if let Some(path) = merchants {
-        let merchants = parse_lines(&path, parse_merchant)?;
-        writeln!(output, "merchant,account_id,paper_account_id,debt_account_id")?;
-        for Shop { number, .. } in merchants {
+        writeln!(csv, "merchant,account_id,paper_account_id,debt_account_id")?;
+        for Shop { number, .. } in lists::read_shops(&path)? {
             let [sales, paper, debt] = chart::Kind::OF_MERCHANT.map(|kind| kind.beside(chart.merchant(number)));
-            writeln!(output, "{number},{sales},{paper},{debt}")?;
+            writeln!(csv, "{number},{sales},{paper},{debt}")?;
         }
     }
-    Ok(output.flush()?)
+    match out {
+        Some(path) => create_private(&path, &csv)?,
+        None => Stdout.write_all(csv.as_bytes())?,
+    }
+    Ok(())
 }
 
 /// Audits all transfers of the vouchers' ledger, and prints the report. Fails if it has a breach.
@@ -596,37 +602,21 @@ fn bind(address: SocketAddr, is_for_operator: bool) -> Result<TcpListener, Error
     Ok(listener)
 }
 
-/// Parses a line of the form `NUMBER[/TRADE][,NAME]`.
-fn parse_merchant(line: &str) -> Result<Shop, String> {
-    let (number, name) = line.split_once(',').unwrap_or((line, ""));
-    let (number, trade) = number.split_once('/').unwrap_or((number, "0"));
-    Ok(Shop {
-        number: parse_number(number)?,
-        trade: trade.parse().map_err(|_| "the trade must be a number less than 2^32")?,
-        name: Text::new("", name.trim()).map_err(|invalid| format!("the name {}", invalid.reason))?,
-    })
-}
-
-/// Parses a file that has an item on each line.
-fn parse_lines<T>(path: &Path, item: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Error> {
-    let item = |(line, number): (&str, u64)| item(line.trim()).map_err(|error| format!("line {number}: {error}"));
-    parse(path, |text| text.lines().zip(1..).map(item).collect())
-}
-
-/// Reads and parses a file. Invalid content is a usage error that names the file.
-fn parse<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Error> {
-    Ok(parse(&read(path)?).map_err(|error| failure::Failure::usage(format!("{}: {error}", path.display())))?)
+/// Creates a file that only its owner can read, either completely or not at all. Fails if the file exists.
+fn create_private(path: &Path, text: &str) -> Result<(), failure::Failure> {
+    let created = atomic_file::create(path, text.as_bytes(), 0o600);
+    created.map_err(|error| failure::Failure::usage(format!("failed to create {}: {error}", path.display())))
 }
 
 /// Reads a file, or standard input if the path is `-`.
-fn read(path: &Path) -> Result<String, Error> {
-    let mut text = String::new();
+fn read(path: &Path) -> Result<Vec<u8>, failure::Failure> {
+    let mut bytes = Vec::new();
     let read = if path.as_os_str() == "-" {
-        std::io::stdin().read_to_string(&mut text)
+        std::io::stdin().read_to_end(&mut bytes)
     } else {
-        std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text))
+        std::fs::File::open(path).and_then(|mut file| file.read_to_end(&mut bytes))
     };
     interruption::check()?;
     read.map_err(|error| failure::Failure::unreadable(path, &error))?;
-    Ok(text)
+    Ok(bytes)
 }

@@ -23,17 +23,21 @@
 use std::collections::BTreeMap;
 
 use jangbu_client::{Account, Amount, Text, Transfer, TransferId};
-use jangbu_proto::json::parse_number;
+use jangbu_program::{
+    Failure,
+    table::{self, Columns, NamedRow, Others},
+};
 use serde_json::{Value, json};
 
 use crate::{
+    cell,
     chart::{Chart, Kind, code},
-    json, lots,
+    lots,
     terms::{Day, Form, Scheme},
 };
 
-/// The first line of a file of lots. The day is last, so that a truncated file is invalid and doesn't lower a subsidy.
-pub const HEADER: &str = "wallet,lot,remaining,purchase_amount,subsidy,purchase_day";
+/// The columns of a file of lots, which may have them in any order.
+pub const COLUMNS: [&str; 6] = ["wallet", "lot", "remaining", "purchase_amount", "subsidy", "purchase_day"];
 
 /// What a file of lots adds to the ledger.
 #[derive(Debug)]
@@ -46,43 +50,35 @@ pub struct Import {
 }
 
 impl Import {
-    /// Reads lines of unquoted cells below [`HEADER`]. The error names each invalid row, by line and field.
-    pub fn read(csv: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<Import, Vec<String>> {
-        let mut lines = csv.trim_start_matches('\u{feff}').lines();
-        if lines.next() != Some(HEADER) {
-            return Err(vec![format!("line 1: the header must be {HEADER}")]);
-        }
-
+    /// Reads a table with [`COLUMNS`]. The error names the file as `name`, and each invalid row by line and field.
+    pub fn read(name: &str, csv: &[u8], chart: &Chart, scheme: &Scheme, today: Day) -> Result<Import, Failure> {
         let cap = u128::from(scheme.on(today).holding_cap);
         let mut holdings = BTreeMap::<u128, u128>::new();
         let mut line_numbers = BTreeMap::new();
         let mut transfers = Vec::new();
-        let mut problems = Vec::new();
-        for (line, number) in lines.zip(2_u64..).filter(|(line, _)| !line.is_empty()) {
-            let (wallet, transfer) = match parse_row(line, chart, scheme, today) {
-                Ok(row) => row,
-                Err(problem) => {
-                    problems.push(format!("line {number}, {problem}"));
-                    continue;
-                }
-            };
-            if line_numbers.insert(transfer.id, number).is_some() {
-                problems.push(format!("line {number}, lot: an earlier row has the same wallet and lot"));
-                continue;
+        let mut add_lot = |row: &NamedRow| -> Result<(), String> {
+            let (wallet, transfer) = parse_row(row, chart, scheme, today)?;
+            if line_numbers.insert(transfer.id, row.line()).is_some() {
+                return Err("lot: an earlier row has the same wallet and lot".into());
             }
             let holding = holdings.entry(wallet).or_default();
             *holding += transfer.amount.0;
             if *holding > cap {
-                problems.push(format!(
-                    "line {number}, remaining: the wallet would hold {holding}, but the holding cap is {cap}"
-                ));
-                continue;
+                return Err(format!("remaining: the wallet would hold {holding}, but the holding cap is {cap}"));
             }
             transfers.push(transfer);
-        }
-        if !problems.is_empty() {
-            return Err(problems);
-        }
+            Ok(())
+        };
+
+        let mut problems = Vec::new();
+        let columns = Columns::Named { required: &COLUMNS, optional: &[], others: Others::Refused };
+        table::read(name, csv, columns, |row| {
+            if let Err(problem) = add_lot(row) {
+                problems.push(format!("line {}, {problem}", row.line()));
+            }
+            Ok(())
+        })?;
+        refuse_problems(name, &problems)?;
 
         transfers.sort_by_key(|transfer| transfer.user_data_32);
         let accounts = holdings.keys().map(|wallet| chart.account(Kind::Wallet, *wallet)).collect();
@@ -127,16 +123,20 @@ impl Import {
     }
 }
 
+/// Fails if the file of lots that is called `name` has any problems, and lists them.
+pub fn refuse_problems(name: &str, problems: &[String]) -> Result<(), Failure> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("{name} is invalid, so nothing was written:\n{}", problems.join("\n"))))
+}
+
 /// Parses and checks a row. Returns the wallet's number and the lot's transfer. An error begins with its field.
-fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(u128, Transfer), String> {
-    let cells: Vec<&str> = line.split(',').collect();
-    let [wallet, lot, remaining, amount, subsidy, day] = cells[..] else {
-        return Err(format!("cells: the row has {}, but the header has 6", cells.len()));
-    };
-    let wallet: u128 = cell("wallet", wallet)?;
+fn parse_row(row: &NamedRow, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(u128, Transfer), String> {
+    let wallet = row.parse("wallet", cell::number::<u128>)?;
     // A refund names the lot by this id.
-    let lot = json::id(lot).map_err(|error| format!("lot: {error}"))?;
-    let remaining: u32 = cell("remaining", remaining)?;
+    let lot = row.parse("lot", cell::id)?;
+    let remaining = row.parse("remaining", cell::number::<u32>)?;
     let account = chart.wallet(wallet);
     let plain = Transfer {
         id: chart.opening_id(account, lot),
@@ -149,14 +149,16 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
         text: Text::new(&lots::reference(account), "").expect("an account's id is a valid reference"),
         ..Transfer::default()
     };
-    if [amount, subsidy, day] == [""; 3] {
+    if ["purchase_amount", "subsidy", "purchase_day"].iter().all(|column| row.get(column).is_empty()) {
         return Ok((wallet, plain));
     }
 
-    let amount: u32 = cell("purchase_amount", amount)?;
-    let subsidy: u32 = cell("subsidy", subsidy)?;
-    let day = day.parse::<Day>().ok().filter(|day| *day <= today);
-    let day = day.ok_or("purchase_day: must be a date such as 2025-03-01, and must not be in the future")?;
+    let amount = row.parse("purchase_amount", cell::number::<u32>)?;
+    let subsidy = row.parse("subsidy", cell::number::<u32>)?;
+    let day = row.parse("purchase_day", cell::day)?;
+    if day > today {
+        return Err("purchase_day: must not be in the future".into());
+    }
     let valid_years = scheme.on(day).valid_years;
     if scheme.valid_until(Form::Digital, day, today) < today {
         return Err(format!("purchase_day: the voucher has expired; it was valid for {valid_years} years"));
@@ -170,11 +172,4 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
 
     let user_data_64 = (u64::from(amount) << 32) | u64::from(subsidy);
     Ok((wallet, Transfer { user_data_64, user_data_32: day.0, ..plain }))
-}
-
-fn cell<T: std::str::FromStr>(field: &str, text: &str) -> Result<T, String> {
-    match text {
-        "" => Err(format!("{field}: is empty")),
-        _ => parse_number(text).map_err(|error| format!("{field}: {error}")),
-    }
 }

@@ -31,7 +31,7 @@ pub struct Wallet {
 }
 
 impl Wallet {
-    /// Reads the output of `jangbu-vouchers ids --wallets`. `None`: it is something else.
+    /// Reads the output of `jangbu-vouchers ids --wallets --out`. `None`: it is something else.
     pub fn parse_all(csv: &str) -> Option<Vec<Wallet>> {
         let rows = csv.strip_prefix("wallet,account_id,trust_account_id,opening_transfer_id\n")?;
         rows.lines().map(Wallet::parse).collect()

@@ -301,6 +301,17 @@ impl Stage<'_> {
         }
     }
 
+    /// Runs a command that must succeed and that writes to `--out`. Returns the file's text, and removes the file.
+    async fn prepare_file(&self, arguments: &[&str], options: &[String]) -> Result<String, Failure> {
+        let path = self.path(&format!("{}.csv", arguments[0]));
+        let mut options = options.to_vec();
+        options.push(format!("--out={path}"));
+        self.prepare(arguments, &options).await?;
+        let text = std::fs::read_to_string(&path).during(|| path.clone())?;
+        std::fs::remove_file(&path).during(|| path.clone())?;
+        Ok(text)
+    }
+
     async fn set_up(&self) -> Result<(), Failure> {
         for name in [SECRET, GATEWAY_TOKEN, OPERATOR_TOKEN] {
             self.prepare(&["new-secret", &self.path(name)], &[]).await?;
@@ -316,7 +327,7 @@ impl Stage<'_> {
     /// Lets the service derive the ids of the wallets from 1 to `count`.
     pub async fn wallets(&self, count: u64) -> Result<Vec<Wallet>, Failure> {
         let numbers = self.write_numbers("wallets", count)?;
-        let csv = self.prepare(&["ids", "--wallets", &numbers], &self.options(&self.reader, 0)).await?;
+        let csv = self.prepare_file(&["ids", "--wallets", &numbers], &self.options(&self.reader, 0)).await?;
         let wallets = Wallet::parse_all(&csv).filter(|wallets| wallets.len() as u64 == count);
         wallets.ok_or_else(|| Failure::general("jangbu-vouchers ids: expected one row of output per wallet"))
     }
@@ -327,7 +338,7 @@ impl Stage<'_> {
         let files = [("terms", TERMS), ("secret-file", SECRET), ("signing-key", SIGNING_KEY)];
         let mut options = Vec::from(files.map(|(option, name)| format!("--{option}={}", self.path(name))));
         options.extend([format!("--amount={NOTE_AMOUNT}"), format!("--count={count}")]);
-        let csv = self.prepare(&["paper", "print", "--series=DRILL", "--url=http://localhost"], &options).await?;
+        let csv = self.prepare_file(&["paper", "print", "--series=DRILL", "--url=http://localhost"], &options).await?;
         // serial,amount,short_code,url; the signed code is the URL's fragment.
         let rows: Vec<Vec<&str>> = csv.lines().skip(1).map(|row| row.split([',', '#']).collect()).collect();
         if rows.len() as u64 != count || rows.iter().any(|row| row.len() != 5) {

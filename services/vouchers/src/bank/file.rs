@@ -12,11 +12,14 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use jangbu_proto::json::parse_number;
+use jangbu_program::{
+    Failure,
+    table::{self, Columns, NamedRow, Others},
+};
 
-use crate::{json, terms::Day};
+use crate::{cell, terms::Day};
 
-const HEADER: &str = "record,day,id,merchant,count,amount";
+const COLUMNS: [&str; 6] = ["record", "day", "id", "merchant", "count", "amount"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PayoutFile {
@@ -52,29 +55,47 @@ impl Record {
 }
 
 impl PayoutFile {
-    /// Parses a payout file or the bank's answer, and checks its total. The error names the line and the field.
-    pub fn parse(text: &str) -> Result<PayoutFile, String> {
-        let lines: Vec<&str> = text.trim_start_matches('\u{feff}').trim_end().lines().collect();
-        let [HEADER, rows @ .., total] = &lines[..] else {
-            return Err(format!("the file must begin with the line {HEADER}, and end with the total"));
-        };
-        let day = total.strip_prefix("total,").and_then(|rest| rest.split(',').next()?.parse().ok());
-        let day =
-            day.ok_or_else(|| format!("line {}: the last line must contain the total and the day", lines.len()))?;
-
-        let mut file = PayoutFile { day, rows: Vec::new() };
+    /// Reads a payout file or the bank's answer, and checks its total. The error names the file as `name`, the line and
+    /// the field.
+    pub fn read(name: &str, csv: &[u8]) -> Result<PayoutFile, Failure> {
+        let mut file: Option<PayoutFile> = None;
         let mut ids = BTreeSet::new();
-        for (line, number) in rows.iter().zip(2..) {
-            let row = parse_row(line, day).map_err(|error| format!("line {number}, {error}"))?;
-            if !ids.insert(row.id) {
-                return Err(format!("line {number}, id: duplicates an earlier row"));
+        let mut has_total = false;
+        let columns = Columns::Named { required: &COLUMNS, optional: &[], others: Others::Refused };
+        table::read(name, csv, columns, |row| {
+            if has_total {
+                return Err("record: no row may follow the total".into());
             }
-            file.rows.push(row);
+            let day = row.parse("day", cell::day)?;
+            let file = file.get_or_insert_with(|| PayoutFile { day, rows: Vec::new() });
+            if day != file.day {
+                return Err("day: doesn't match the day of the first row".into());
+            }
+            if row.get("record") == "total" {
+                has_total = true;
+                return file.check_total(row);
+            }
+            let payout = parse_row(row)?;
+            if !ids.insert(payout.id) {
+                return Err("id: duplicates an earlier row".into());
+            }
+            file.rows.push(payout);
+            Ok(())
+        })?;
+        match file {
+            Some(file) if has_total => Ok(file),
+            _ => Err(Failure::usage(format!("{name}: the last row must contain the total; the file may be truncated"))),
         }
-        if file.total_line() != *total {
-            return Err(format!("line {}: the rows add up to {}", lines.len(), file.total_line()));
+    }
+
+    fn check_total(&self, total: &NamedRow) -> Result<(), String> {
+        let count = total.parse("count", cell::number::<usize>)?;
+        let sum = total.parse("amount", cell::number::<u128>)?;
+        let is_payout = !total.get("id").is_empty() || !total.get("merchant").is_empty();
+        if is_payout || count != self.rows.len() || sum != self.sum() {
+            return Err(format!("the rows add up to {}", self.total_line()));
         }
-        Ok(file)
+        Ok(())
     }
 
     /// Returns the sum of all rows, in won.
@@ -87,27 +108,24 @@ impl PayoutFile {
     }
 }
 
-/// Parses a row of the file of `day`. An error begins with its field.
-fn parse_row(line: &str, day: Day) -> Result<Row, String> {
-    let [record, row_day, id, merchant, "1", amount] = line.split(',').collect::<Vec<_>>()[..] else {
-        return Err("cells: a row must have six unquoted cells and a count of 1".into());
-    };
-    if row_day.parse() != Ok(day) {
-        return Err("day: doesn't match the day in the total line".into());
+/// Parses a row other than the total. An error begins with its field.
+fn parse_row(row: &NamedRow) -> Result<Row, String> {
+    if row.get("count") != "1" {
+        return Err("count: must be 1".into());
     }
-    let record = [Record::Payout, Record::Paid, Record::Rejected].into_iter().find(|known| known.name() == record);
-    let amount = parse_number(amount).ok().filter(|amount| u64::try_from(*amount).is_ok());
+    let name = row.get("record");
+    let record = [Record::Payout, Record::Paid, Record::Rejected].into_iter().find(|known| known.name() == name);
     Ok(Row {
         record: record.ok_or("record: must be payout, paid or rejected")?,
-        id: json::id(id).map_err(|error| format!("id: {error}"))?,
-        merchant: parse_number(merchant).map_err(|error| format!("merchant: {error}"))?,
-        amount: amount.ok_or("amount: must be an integer less than 2^64")?,
+        id: row.parse("id", cell::id)?,
+        merchant: row.parse("merchant", cell::number::<u128>)?,
+        amount: row.parse("amount", cell::number::<u64>)?.into(),
     })
 }
 
 impl fmt::Display for PayoutFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{HEADER}")?;
+        writeln!(f, "{}", COLUMNS.join(","))?;
         for Row { record, id, merchant, amount } in &self.rows {
             writeln!(f, "{},{},{id},{merchant},1,{amount}", record.name(), self.day)?;
         }

@@ -90,8 +90,8 @@ async fn statement(State(server): State<Arc<Server>>) -> String {
     serde_json::to_string(&server.books.statement()).expect("the value is serializable")
 }
 
-async fn pay_merchants(State(server): State<Arc<Server>>, body: String) -> Result<String, (StatusCode, String)> {
-    let file = PayoutFile::parse(&body).map_err(bad_request)?;
+async fn pay_merchants(State(server): State<Arc<Server>>, body: Bytes) -> Result<String, (StatusCode, String)> {
+    let file = PayoutFile::read("the payout file", &body).map_err(bad_request)?;
     let percent = server.settings.lock().expect("the lock is not poisoned").refuse_percent;
     Ok(server.books.pay_merchants(file, || (server.entropy)() % 100 < percent.into()).to_string())
 }

@@ -276,9 +276,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             answers.iter().map(|leg| (id_of(leg), leg.code == code::PAYOUT_PAID)).collect();
 
         let mut unbooked = Vec::new();
-        // The file's first line is its header.
-        for (row, line) in answer.rows.iter().zip(2..) {
-            let declined = |why: &str| Err(Failure::Declined(format!("line {line}: {why}; nothing was booked")));
+        for row in &answer.rows {
+            let declined = |why: &str| Err(Failure::Declined(format!("id {}: {why}; nothing was booked", row.id)));
             if payouts.get(&row.id) != Some(&Row { record: Record::Payout, ..*row }) {
                 return declined("no payout on that day has this id, merchant and amount");
             }

@@ -188,8 +188,11 @@ class Scheme(World):
             "--url",
             "https://vouchers.example",
         ]
-        printed = self.run("paper", "print", *files, "--series", "A", "--amount", amount, "--count", count)
-        return list(csv.DictReader(printed.stdout.splitlines()))
+        self.run("paper", "print", *files, "--series", "A", "--amount", amount, "--count", count, "--out", "notes.csv")
+        printed = self.directory / "notes.csv"
+        notes = list(csv.DictReader(printed.read_text().splitlines()))
+        printed.unlink()
+        return notes
 
     def sell(self, notes, each=50):
         """Sells `each` notes to wallet 1, the next to wallet 2, and so on."""

@@ -4,15 +4,52 @@ use jangbu_client::{CreateTransferStatus, Transfer};
 use jangbu_vouchers::{
     actor::Actor,
     ledger::{Freshness, Ledger},
-    opening::{HEADER, Import},
+    opening::{COLUMNS, Import},
     service::Failure,
 };
 
 use crate::world::{ANY, Service, World};
 
-fn read(service: &Service, rows: &[&str]) -> Result<Import, Vec<String>> {
-    let csv = format!("{HEADER}\r\n{}\r\n", rows.join("\r\n"));
-    Import::read(&csv, &service.chart, &service.scheme, service.today())
+fn read_csv(service: &Service, csv: &str) -> Result<Import, String> {
+    let import = Import::read("lots.csv", csv.as_bytes(), &service.chart, &service.scheme, service.today());
+    import.map_err(|failure| failure.message)
+}
+
+fn read(service: &Service, rows: &[&str]) -> Result<Import, String> {
+    read_csv(service, &format!("{}\r\n{}\r\n", COLUMNS.join(","), rows.join("\r\n")))
+}
+
+#[tokio::test]
+async fn lots_may_have_quotes_and_any_separator_and_column_order() {
+    let service = World::new(0).service().await;
+    let plain = read(&service, &["7,9002,5000,,,"]).unwrap().transfers_csv();
+    for csv in [
+        concat!(
+            r#""wallet","lot","remaining","purchase_amount","subsidy","purchase_day""#,
+            "\n",
+            r#""7","9002","5000","","","""#,
+        ),
+        "\u{feff}Wallet;Lot;Remaining;Purchase_Amount;Subsidy;Purchase_Day;\r\n7;9002;5000;;;;\r\n;;;;;;\r\n",
+        "purchase_day\tsubsidy\tpurchase_amount\tremaining\tlot\twallet\n\t\t\t5000\t9002\t7\n",
+    ] {
+        assert_eq!(read_csv(&service, csv).expect(csv).transfers_csv(), plain, "{csv}");
+    }
+}
+
+#[tokio::test]
+async fn a_cell_that_a_spreadsheet_has_changed_is_refused_with_the_cause() {
+    let service = World::new(0).service().await;
+    for (row, cause) in [
+        ("1.23457E+17,1,30,,,", "line 2, wallet: a spreadsheet has rounded"),
+        ("7,1.23456789012346E+017,30,,,", "line 2, lot: a spreadsheet has rounded"),
+        ("7,1,\"5,000\",,,", "line 2, remaining: the number has a thousands separator"),
+        ("7,1,5.000,,,", "line 2, remaining: the number has a thousands separator"),
+        ("7,1,5,000,,,", "line 2, 7 cells, but 6 columns"),
+        ("7,1,30,100,10,01/02/25", "format the column as YYYY-MM-DD"),
+    ] {
+        let message = read(&service, &[row]).expect_err(row);
+        assert!(message.contains(cause), "{row}: {message}");
+    }
 }
 
 #[tokio::test]
@@ -35,7 +72,6 @@ async fn lots_are_written_oldest_first_and_those_without_a_purchase_are_counted(
 async fn an_invalid_row_is_refused_by_line_and_field() {
     let service = World::new(0).service().await;
     for (row, field) in [
-        ("7,2,30", "cells"),
         ("ann,2,30,,,", "wallet"),
         ("7,1,30,,,", "lot"),
         ("7,0,30,,,", "lot"),
@@ -54,7 +90,8 @@ async fn an_invalid_row_is_refused_by_line_and_field() {
         ("7,2,30,100,10,2020-02-28", "purchase_day"),
         ("7,2,30,100,10,0000-01-01", "purchase_day"),
     ] {
-        let problems = read(&service, &["7,1,1000000,,,", "", row]).expect_err(row);
+        let message = read(&service, &["7,1,1000000,,,", "", row]).expect_err(row);
+        let problems: Vec<&str> = message.lines().skip(1).collect();
         assert!(problems.len() == 1 && problems[0].starts_with(&format!("line 4, {field}: ")), "{row}: {problems:?}");
     }
 }

@@ -12,7 +12,7 @@ use jangbu_vouchers::{
     actor::Actor,
     ledger::{Freshness, Ledger},
     note::Serial,
-    opening::{HEADER, Import},
+    opening::{COLUMNS, Import},
     recovery::ABANDONED_AFTER,
     service::{Execution, Failure, Payment, PaymentKey, PurchaseState, Receipt, Recipient, Sales},
     statement::History,
@@ -212,10 +212,10 @@ impl Script {
             }
             None => ",,".to_string(),
         };
-        let csv = format!("{HEADER}\n{wallet},{lot},{remaining},{purchase}");
+        let csv = format!("{}\n{wallet},{lot},{remaining},{purchase}", COLUMNS.join(","));
 
-        let import = Import::read(&csv, &self.service.chart, &self.service.scheme, self.service.today());
-        let import = import.map_err(|problems| problems.concat())?;
+        let service = &self.service;
+        let import = Import::read("lots", csv.as_bytes(), &service.chart, &service.scheme, service.today())?;
         self.world.create_accounts(&import.accounts).await?;
         let statuses = self.world.create_transfers(&import.transfers).await?;
         Ok(statuses[0].name().to_string())

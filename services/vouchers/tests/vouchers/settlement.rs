@@ -194,7 +194,7 @@ async fn an_answer_that_differs_from_the_file_books_nothing() {
     let (world, service) = world(0).await;
     let answer = world.pay_merchants(&service.settle(PAYOUT_DAY, |_| {}).await.expect("it is due"), false);
     let book = async |text: String| {
-        let parsed = PayoutFile::parse(&text).map_err(Failure::Declined)?;
+        let parsed = PayoutFile::read("answer", text.as_bytes()).map_err(|error| Failure::Declined(error.message))?;
         service.book_answer(&parsed).await
     };
     let edited = |edit: fn(&mut PayoutFile)| {
@@ -208,18 +208,19 @@ async fn an_answer_that_differs_from_the_file_books_nothing() {
     assert_eq!(last_row.ok(), Some(Booked { paid: 1, ..Booked::default() }));
     let before = world.all_transfers().len();
     for (text, why) in [
-        (edited(|file| file.rows[2].amount += 1), "line 4: no payout"),
-        (edited(|file| file.rows[2].merchant = 3), "line 4: no payout"),
-        (edited(|file| file.rows[2].id ^= 1), "line 4: no payout"),
-        (edited(|file| file.day = Day(20250306)), "line 2: no payout"),
-        (edited(|file| file.rows[2].record = Record::Payout), "line 4: record"),
-        (edited(|file| file.rows[3].record = Record::Rejected), "line 5: the opposite response"),
+        (edited(|file| file.rows[2].amount += 1), "no payout"),
+        (edited(|file| file.rows[2].merchant = 3), "no payout"),
+        (edited(|file| file.rows[2].id ^= 1), "no payout"),
+        (edited(|file| file.day = Day(20250306)), "no payout"),
+        (edited(|file| file.rows[2].record = Record::Payout), "record must be"),
+        (edited(|file| file.rows[3].record = Record::Rejected), "the opposite response"),
         (edited(|file| file.rows[2] = file.rows[0]), "line 4, id"),
-        (without("total"), "line 5: the last line"),
-        (without(",2,1,2000"), "line 5: the rows add up to"),
+        (without("total"), "the last row must contain the total"),
+        (answer.to_string().repeat(2), "line 7, record: no row may follow the total"),
+        (without(",2,1,2000"), "line 5, the rows add up to"),
     ] {
         let booked = book(text).await;
-        assert!(matches!(&booked, Err(Failure::Declined(it)) if it.starts_with(why)), "{why}: {booked:?}");
+        assert!(matches!(&booked, Err(Failure::Declined(it)) if it.contains(why)), "{why}: {booked:?}");
     }
     assert_eq!((world.all_transfers().len(), service.unanswered().await.ok()), (before, Some(13_000)));
     assert_eq!(book(answer.to_string()).await.ok(), Some(Booked { paid: 3, rejected: 0, booked_before: 1 }));
