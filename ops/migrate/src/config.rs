@@ -15,7 +15,7 @@ use clap::{
 };
 use jangbu_client::Client;
 use jangbu_formats::import::{amount::Scale, csv::CsvOptions, extract::Extract};
-use jangbu_program::{charts, failure::Failure, progress};
+use jangbu_program::{charts, failure::Failure, progress, small_file};
 use serde::Deserialize;
 
 use crate::{
@@ -94,7 +94,7 @@ impl Migration {
     /// Reads and validates a migration's file. Doesn't connect to the source.
     pub fn read(path: &Path) -> Result<Migration, Failure> {
         let invalid = |reason: &str| Failure::usage(format!("{}: {reason}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
+        let text = small_file::read(path)?;
         let file: File = toml::from_str(&text).map_err(|error| {
             invalid(&toml_reason(&text, error)).advise("see `jangbu migrate --help` for an example")
         })?;
@@ -255,6 +255,7 @@ mod tests {
             ("scale = { 978 = 19 }", "scale: expected 0 to 18"),
             ("scale = { 36 = 2, 036 = 0 }", "scale: expected 0 to 18"),
             ("scale = 2\nin_currency = true", "scale: can't be combined with in_currency"),
+            ("\u{feff}text_ids = 'URL'", "line 1, column 12: text_ids: invalid type"),
             ("write_block = 'URL'", "write_block: invalid type"),
             ("url = 'URL'", "line 1, column 1: url: unknown field, expected one of `source`"),
             ("'URL' = 1", "line 1, column 1: unknown field"),
