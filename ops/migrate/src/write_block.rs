@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use jangbu_ledger::ChangeEventsFilter;
+use jangbu_ledger::{ChangeEventsFilter, Cursor};
 use jangbu_program::{
     failure::{Failure, Kind},
     output,
@@ -31,6 +31,10 @@ DROP TABLE jangbu_migration.state;
 DROP FUNCTION jangbu_migration.write_block() CASCADE;
 DROP SCHEMA jangbu_migration;";
 
+/// The statement that records the stored position as that of the cutover.
+pub const RECORD_CUTOVER: &str =
+    "UPDATE jangbu_migration.state SET cutover_cursor = cursor, cutover_log_time = log_time";
+
 /// The advisory lock of the transaction that creates the write block; the next key after those of `migrate/follow.rs`.
 const CREATION_LOCK: i64 = 0x6a61_6e67_6275_0003;
 
@@ -48,6 +52,9 @@ pub async fn require_no_creation(source: &Connection<'_>) -> Result<(), Failure>
 }
 
 impl Position {
+    /// The position before all of the ledger's history.
+    pub const START: Position = Position { cursor: Cursor::START, log_time: 0 };
+
     /// Reads the position that the write block stores. Returns `None` if there is no write block.
     ///
     /// The schema is trusted only if its owner could write to these tables anyway: its `state` could be a view that
@@ -65,7 +72,21 @@ impl Position {
                 .advise("a database supports only one migration at a time: find out who created the schema"));
         }
 
-        let state = source.rows("SELECT cursor, log_time FROM jangbu_migration.state", &[]).await;
+        Position::select(source, "SELECT cursor, log_time FROM jangbu_migration.state").await
+    }
+
+    /// Reads the position of the cutover from a write block that [`Position::read`] has accepted. Returns the start of
+    /// the history if the write block is gone, or was created by a version that didn't record the position.
+    pub async fn of_cutover(source: &Connection<'_>) -> Result<Position, Failure> {
+        let query = "SELECT coalesce(fields->>'cutover_cursor', '0-0'), \
+            coalesce((fields->>'cutover_log_time')::bigint, 0) \
+            FROM (SELECT to_jsonb(state) AS fields FROM jangbu_migration.state) AS stored";
+        Ok(Position::select(source, query).await?.unwrap_or(Position::START))
+    }
+
+    /// Runs a query that returns a cursor and a log time. Returns `None` if the write block has been dropped.
+    async fn select(source: &Connection<'_>, query: &str) -> Result<Option<Position>, Failure> {
+        let state = source.rows(query, &[]).await;
         let Some(state) = unless_dropped(source, state).await? else { return Ok(None) };
         let position = state.last().and_then(|row| {
             let cursor: &str = row.try_get(0).ok()?;
@@ -283,7 +304,8 @@ impl Creation {
             output::note(format!(
                 "warning: publication {name} covers all tables, so replication to each PostgreSQL subscriber will stop \
                  at the write block unless you first run this on the subscriber: CREATE SCHEMA jangbu_migration; \
-                 CREATE TABLE jangbu_migration.state (cursor text, log_time bigint, mapping text)"
+                 CREATE TABLE jangbu_migration.state (cursor text, log_time bigint, mapping text, \
+                 cutover_cursor text, cutover_log_time bigint)"
             ));
         }
 
@@ -305,7 +327,8 @@ LOCK TABLE {names} IN SHARE UPDATE EXCLUSIVE MODE;
 SET LOCAL lock_timeout = {lock_ms};
 SET LOCAL statement_timeout = {statement_ms};
 CREATE SCHEMA jangbu_migration;
-CREATE TABLE jangbu_migration.state AS SELECT '0-0'::text AS cursor, 0::bigint AS log_time, '{mapping}'::text AS mapping;
+CREATE TABLE jangbu_migration.state AS SELECT '0-0'::text AS cursor, 0::bigint AS log_time, '{mapping}'::text AS mapping,
+  '0-0'::text AS cutover_cursor, 0::bigint AS cutover_log_time;
 ALTER TABLE jangbu_migration.state REPLICA IDENTITY FULL;
 GRANT USAGE ON SCHEMA jangbu_migration TO PUBLIC;
 GRANT SELECT ON jangbu_migration.state TO PUBLIC;

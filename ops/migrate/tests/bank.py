@@ -78,6 +78,13 @@ class Bank(World):
         command = ["jangbu", "migrate", step, "migrate.toml", *options, "-o", "json"]
         return self.spawn(*command, PGPASSWORD=PASSWORD, **environment)
 
+    def finish(self, *options, **others):
+        """Runs `failback --finish` while the cluster's writes are suspended."""
+        self.jangbu("suspend", "writes")
+        finished = self.migrate("failback", "--finish", *options, **others)
+        self.jangbu("resume", "writes")
+        return finished
+
     def copy(self, *options, **others):
         return self.migrate("run", "--once", *options, **others)
 

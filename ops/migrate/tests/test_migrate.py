@@ -137,6 +137,13 @@ def pay_in_another_ledger(bank, id):
     bank.jangbu("transfer", "create", "--id", id, "--from", 61, "--to", 62, "--amount", 1, *ledger)
 
 
+def while_resumed(bank, write):
+    """Lifts the suspension of writes only for the call of `write`."""
+    bank.jangbu("resume", "writes")
+    write()
+    bank.jangbu("suspend", "writes")
+
+
 def wait_for_count(bank, failback, count):
     wait_for(f"{count} payments in PostgreSQL", lambda: failback.check_running() or bank.count() >= count)
 
@@ -617,7 +624,7 @@ class EffectiveTimes(Case):
         bank.copy()
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 100, "--effective-at", "2020-01-31T23:59:59.999999999Z")
-        self.assertIn("transfer 101", bank.migrate("failback", "--finish", code=7).stderr)
+        self.assertIn("transfer 101", bank.finish(code=7).stderr)
 
         bank.sql(
             """CREATE FUNCTION apply_event(payment key, payer key, payee key, amount numeric, transfer json)
@@ -631,7 +638,7 @@ class EffectiveTimes(Case):
         statement = "SELECT apply_event($1::key, $2::key, $3::key, $4::numeric, $6::json->'transfer')"
         transfers = TRANSFERS.replace(" FROM", ", event_at AS effective_at FROM")
         bank.configure("owner", transfers=transfers, failback=FAILBACK | dict(transfer=statement))
-        bank.migrate("failback", "--finish")
+        bank.finish()
         self.assert_same_effective_times(bank)
 
 
@@ -762,7 +769,7 @@ class Run(Case):
         proxy = bank.enter_context(Proxy())
         bank.configure(port=proxy.port)
         bank.copy()
-        bank.jangbu("backup", "run", "backup")
+        bank.jangbu("backup", "run", "backup", "--unencrypted")
         bank.sql("SELECT apply_payment(101, 2, 3, 1)")
         bank.copy()
         bank.sql("SELECT apply_payment(102, 2, 3, 1)")
@@ -1044,7 +1051,7 @@ class Cutover(Case):
             self.assertIn("different queries", refusal)
         self.assertEqual((bank.count(), bank.has_write_block()), (100, True))
         bank.sql(re.search(r"UPDATE jangbu_migration.*?'.*?'", refusal)[0])
-        bank.migrate("failback", "--finish")
+        bank.finish()
         bank.assert_equal()
 
     def test_a_hold_of_another_client_after_the_reconciliation_prevents_the_write_block(self):
@@ -1377,7 +1384,7 @@ class Failback(Case):
         run("psql", "-X", "-c", "SELECT apply_payment(101, 2, 3, 1)", bank.address, code=1)
 
         pay_in_jangbu(bank, 300, first=2 * 10**30)
-        bank.migrate("failback", "--finish")
+        bank.finish()
         failback.finish()
         self.assertFalse(bank.has_write_block())
         self.assertEqual(bank.count(), 701)
@@ -1401,14 +1408,14 @@ class Failback(Case):
         bank.create(
             (f"{id},{row}" for id, row in enumerate(short_chains + long_chain, start=101)), ",flags,reference,memo"
         )
-        bank.migrate("failback", "--finish")
+        bank.finish()
         transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
         self.assertEqual(transactions, ["498", "498", "204", "8189"])
 
     def test_the_legs_of_a_step_come_back_together_and_are_reconciled(self):
         bank = self.write_blocked_bank()
         bank.pay_with_splits(100, LEDGER, payer=2, payee=3, splits=[4, 5, 6, 7, 8])
-        bank.migrate("failback", "--finish")
+        bank.finish()
         transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
         self.assertEqual(transactions, ["498", "102"])
         bank.assert_equal()
@@ -1431,7 +1438,7 @@ class Failback(Case):
             "is write-blocked",
             run("psql", "-Xc", "INSERT INTO payments_b VALUES (0, 2, 3, 1)", bank.address, code=1).stderr,
         )
-        bank.migrate("failback", "--finish")
+        bank.finish()
         bank.assert_equal()
 
     def test_a_new_account_comes_back_as_it_was_created(self):
@@ -1457,7 +1464,7 @@ class Failback(Case):
         self.assertFalse(bank.has_transfer(101))
         bank.transfer(101, 2, 3, 100)
         bank.transfer(102, 2, 3, 200)
-        bank.migrate("failback", "--finish")
+        bank.finish()
         bank.assert_equal()
 
     def test_an_account_imported_with_an_earlier_date_comes_back(self):
@@ -1468,7 +1475,7 @@ class Failback(Case):
             f"id,debit_account_id,credit_account_id,amount,ledger,code,timestamp\n101,2,50,100,{LEDGER},1,{date}T00:00:00Z\n"
         )
         bank.jangbu("import", "t.csv", "--format", "csv", "--accounts", "a.csv")
-        bank.migrate("failback", "--finish")
+        bank.finish()
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["1.00"])
 
     def test_a_new_account_comes_back_without_the_balances_of_its_later_payments(self):
@@ -1481,7 +1488,7 @@ class Failback(Case):
             "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
         )
         bank.create(["101,2,50,300", "102,50,3,100"])
-        bank.migrate("failback", "--finish")
+        bank.finish()
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["2.00"])
 
     def test_a_payment_to_an_accepted_extra_account_keeps_the_write_block(self):
@@ -1491,7 +1498,7 @@ class Failback(Case):
         accepted = write_accepted(bank, listed(bank))
         bank.migrate("cutover", "--accept", accepted)
         bank.transfer(101, 2, 50, 300)
-        self.assertIn("balance account 50", bank.migrate("failback", "--finish", "--accept", accepted, code=3).stderr)
+        self.assertIn("balance account 50", bank.finish("--accept", accepted, code=3).stderr)
         self.assertTrue(bank.has_write_block())
 
     def test_a_balance_that_the_source_lacks_keeps_the_write_block(self):
@@ -1501,7 +1508,7 @@ class Failback(Case):
             "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
         )
         bank.transfer(101, 2, 50, 300)
-        bank.migrate("failback", "--finish", code=3)
+        bank.finish(code=3)
         self.assertTrue(bank.has_write_block())
         self.assertEqual([(it["kind"], it["key"]) for it in bank.reconcile(code=3)["differences"]], [("balance", "50")])
 
@@ -1532,7 +1539,7 @@ class Failback(Case):
         bank.jangbu("transfer", "post", 101, "--id", 103, "--amount", 400)
         bank.jangbu("transfer", "void", 102, "--id", 104)
         bank.jangbu("transfer", "refund", 103, "--id", 105, "--amount", 150)
-        bank.migrate("failback", "--finish")
+        bank.finish()
         self.assertEqual(
             bank.sql("SELECT id, payer, payee, amount, pending_id, flags FROM payments WHERE id > 100 ORDER BY seq"),
             [
@@ -1550,6 +1557,7 @@ class Failback(Case):
         bank.transfer(101, 2, 3, 100)
         bank.transfer(102, 2, 3, 200, "--pending")
         bank.transfer(103, 2, 3, 300)
+        bank.jangbu("suspend", "writes")
         for options in ([], ["--finish"]):
             self.assertIn("pending", bank.migrate("failback", *options, code=7).stderr)
             self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
@@ -1562,10 +1570,10 @@ class Failback(Case):
         )
         bank.copy()
         bank.migrate("cutover")
-        finished = bank.migrate("failback", "--finish")
+        finished = bank.finish()
         self.assertIn("2 account(s) have pending transfers", finished.stderr)
         self.assertEqual(json.loads(finished.stdout)["accounts_with_holds"], 2)
-        self.assertIn("2 account(s) have pending transfers", bank.migrate("failback", "--finish").stderr)
+        self.assertIn("2 account(s) have pending transfers", bank.finish().stderr)
 
     def test_pending_debits_that_differ_keep_the_write_block_until_they_are_repaired(self):
         bank = self.bank_with_holds(
@@ -1575,16 +1583,17 @@ class Failback(Case):
         )
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 500, "--pending")
-        failure = json.loads(bank.migrate("failback", "--finish", code=3).stderr.splitlines()[-1])
+        failure = json.loads(bank.finish(code=3).stderr.splitlines()[-1])
         self.assertIn("held account 2", failure["error"])
         self.assertIn("SET jangbu.back = on", failure["advice"])
         bank.sql("SET jangbu.back = on; UPDATE wallets SET held = 5 WHERE id = 2")
-        bank.migrate("failback", "--finish")
+        bank.finish()
 
     def test_finish_outlasts_a_suspended_failback(self):
         bank = self.write_blocked_bank()
         bank.transfer(101, 2, 3, 100)
         suspend(bank, b"RETURNING 1.*COPY", "failback")
+        bank.jangbu("suspend", "writes")
         bank.start("failback", "--finish").finish()
         bank.assert_equal()
 
@@ -1593,7 +1602,7 @@ class Failback(Case):
         for query in (b"SELECT cursor, log_time", b"WITH RECURSIVE tree", b"SELECT mapping"):
             bank.migrate("cutover")
             intercept(bank, "request", query, lambda: bank.sql("DROP SCHEMA jangbu_migration CASCADE"))
-            self.assertIn("there is no write block", bank.migrate("failback", "--finish").stderr)
+            self.assertIn("there is no write block", bank.finish().stderr)
 
     def test_failback_fails_if_the_write_block_is_lost_before_a_payment_has_come_back(self):
         bank = self.write_blocked_bank()
@@ -1607,7 +1616,7 @@ class Failback(Case):
     def test_finish_drops_no_object_of_the_user(self):
         bank = self.write_blocked_bank()
         bank.sql("CREATE VIEW monitor AS TABLE jangbu_migration.state")
-        self.assertIn("depend", bank.migrate("failback", "--finish", code=1).stderr)
+        self.assertIn("depend", bank.finish(code=1).stderr)
         self.assertEqual((bank.count("monitor"), bank.has_write_block()), (1, True))
 
     def test_transfers_that_the_source_cannot_take_are_skipped_if_accepted(self):
@@ -1617,7 +1626,7 @@ class Failback(Case):
             bank.transfer(id, 1, 3, cents)
             bank.transfer(id + 1, 3, 1, cents)
         self.assertRegex(
-            bank.migrate("failback", "--finish", code=2).stderr,
+            bank.finish(code=2).stderr,
             "(?s)(?=.*for id 101)(?=.*run the command again.*--accept)",
         )
         bank.reconcile("--wait", "100ms", code=3)
@@ -1625,17 +1634,17 @@ class Failback(Case):
         bank.transfer(105, 2, 3, 100)
         failback = bank.start("failback", "--accept", file)
         wait_for_count(bank, failback, 101)
-        bank.migrate("failback", "--finish", "--accept", file)
+        bank.finish("--accept", file)
         failback.finish()
         self.assertEqual((bank.sql("SELECT id FROM payments WHERE id > 100"), bank.has_write_block()), (["105"], False))
 
     def test_an_account_that_the_source_cannot_take_is_skipped_if_accepted(self):
         bank = self.write_blocked_bank(key="bigint")
         bank.jangbu("account", "create", "--id", LARGE_ID, "--ledger", LEDGER, "--code", 1)
-        bank.migrate("failback", "--finish", code=2)
+        bank.finish(code=2)
         bank.reconcile("--wait", "100ms", code=3)
         bank.transfer(101, 2, 3, 100)
-        bank.migrate("failback", "--finish", "--accept", write_accepted(bank, listed(bank)))
+        bank.finish("--accept", write_accepted(bank, listed(bank)))
         self.assertEqual((bank.count("wallets"), bank.count(), bank.has_write_block()), (20, 101, False))
 
     def test_finish_does_not_start_again_when_events_of_another_ledger_move_the_position(self):
@@ -1653,14 +1662,14 @@ class Failback(Case):
 
         def move_position():
             cursor = bank.sql("SELECT cursor FROM jangbu_migration.state")
-            pay_in_another_ledger(bank, 102)
+            while_resumed(bank, lambda: pay_in_another_ledger(bank, 102))
             wait_for("a new position", lambda: bank.sql("SELECT cursor FROM jangbu_migration.state") != cursor)
             has_moved.set()
 
         proxy = bank.enter_context(Proxy())
         proxy.before("request", b"UPDATE jangbu_migration", move_position)
         bank.configure("owner", port=proxy.port, accounts=accounts, **scale)
-        self.assertNotIn("retrying", bank.migrate("failback", "--finish").stderr)
+        self.assertNotIn("retrying", bank.finish("--ignore-ledgers", LEDGER + 1).stderr)
         self.assertEqual((has_moved.is_set(), bank.has_write_block()), (True, False))
         failback.finish()
 
@@ -1668,11 +1677,11 @@ class Failback(Case):
         bank = self.write_blocked_bank()
         bank.transfer(101, 2, 3, 100)
         bank.configure("owner", failback=FAILBACK | dict(transfer=f"{FAILBACK['transfer']} WHERE false"))
-        bank.migrate("failback", "--finish", code=None)
+        bank.finish(code=None)
         self.assertEqual(bank.count(), 100)
         without_balances = "INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric)"
         bank.configure("owner", failback=FAILBACK | dict(transfer=without_balances))
-        bank.migrate("failback", "--finish", code=3)
+        bank.finish(code=3)
         self.assertTrue(bank.has_write_block())
 
     def test_a_late_payment_behind_events_of_another_ledger_keeps_the_write_block(self):
@@ -1687,78 +1696,170 @@ class Failback(Case):
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 100)
         bank.sql("SELECT pg_advisory_lock(1)")
-        failback = bank.start("failback", "--finish")
+        bank.jangbu("suspend", "writes")
+        failback = bank.start("failback", "--finish", "--ignore-ledgers", other)
         wait_for("the reconciliation", lambda: failback.check_running() or bank.has_waiter("locktype = 'advisory'"))
 
+        bank.jangbu("resume", "writes")
         for id in (61, 62):
             bank.jangbu("account", "create", "--id", id, "--ledger", other, "--code", 1)
         rows = "".join(f"{1000 + n},61,62,1,{other},1\n" for n in range(600))  # more than a page of `failback`
         (bank.directory / "t.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code\n{rows}")
         bank.jangbu("import", "t.csv", "--format", "csv")
         bank.transfer(102, 2, 3, 200)
+        bank.jangbu("suspend", "writes")
         bank.sql("SELECT pg_advisory_unlock(1)")
-        self.assertIn("still receiving writes", failback.finish(7))
+        self.assertIn("changed during the comparison", failback.finish(7))
         self.assertTrue(bank.has_write_block())
 
     def test_a_payment_just_before_the_drop_keeps_the_write_block(self):
         bank = self.write_blocked_bank()
-        intercept(bank, "request", DROP, lambda: bank.transfer(101, 2, 3, 100))
-        self.assertIn("still receiving writes", bank.migrate("failback", "--finish", code=7).stderr)
+        intercept(bank, "request", DROP, lambda: while_resumed(bank, lambda: bank.transfer(101, 2, 3, 100)))
+        self.assertIn("changed during the comparison", bank.finish(code=7).stderr)
         self.assertTrue(bank.has_write_block())
-        bank.migrate("failback", "--finish")
+        bank.finish()
         self.assertEqual(bank.count(), 101)
 
     def test_a_payment_during_the_commit_of_the_drop_is_reported(self):
         bank = self.write_blocked_bank()
-        intercept(bank, "response", DROP_COMMIT, lambda: bank.transfer(101, 2, 3, 100))
-        self.assertIn("the write block was dropped, but", bank.migrate("failback", "--finish", code=3).stderr)
+        intercept(bank, "response", DROP_COMMIT, lambda: while_resumed(bank, lambda: bank.transfer(101, 2, 3, 100)))
+        self.assertIn("the write block was dropped, but", bank.finish(code=3).stderr)
         self.assertFalse(bank.has_write_block())
+
+    def test_finish_changes_nothing_unless_all_writes_are_suspended(self):
+        bank = self.write_blocked_bank()
+        bank.transfer(101, 2, 3, 100)
+        before = bank.dump()
+        self.assertIn("jangbu suspend writes", bank.migrate("failback", "--finish", code=7).stderr)
+        bank.jangbu("suspend", "writes", "--except", "token:shop")
+        self.assertIn("the writes of token:shop", bank.migrate("failback", "--finish", code=7).stderr)
+        self.assertEqual(bank.dump(), before)
+
+    def test_writes_that_are_resumed_just_before_the_drop_keep_the_write_block(self):
+        bank = self.write_blocked_bank()
+        intercept(bank, "request", DROP, lambda: bank.jangbu("resume", "writes"))
+        self.assertIn("aren't suspended", bank.finish(code=7).stderr)
+        self.assertTrue(bank.has_write_block())
+
+    def test_a_payment_in_another_ledger_just_before_the_drop_keeps_the_write_block(self):
+        bank = self.write_blocked_bank()
+        intercept(bank, "request", DROP, lambda: while_resumed(bank, lambda: pay_in_another_ledger(bank, 101)))
+        self.assertIn(f"ledger(s) {LEDGER + 1},", bank.finish(code=7).stderr)
+        self.assertTrue(bank.has_write_block())
+
+    def test_finish_names_each_changed_ledger_that_is_neither_copied_nor_ignored(self):
+        bank = self.copied_bank()
+        bank.jangbu("account", "create", "--id", 70, "--ledger", 7, "--code", 1)  # unchanged since the cutover
+        bank.migrate("cutover")
+        pay_in_another_ledger(bank, 101)
+        bank.jangbu("account", "create", "--id", 80, "--ledger", 8, "--code", 1)
+        # An earlier run has moved the position past these changes.
+        failback = bank.start("failback")
+        bank.transfer(102, 2, 3, 100)
+        wait_for_count(bank, failback, 101)
+        failback.stop()
+        bank.transfer(103, 2, 3, 100)
+
+        before = bank.dump()
+        self.assertIn("ledger(s) 8,411, whose", bank.finish(code=7).stderr)
+        self.assertIn("ledger(s) 8, whose", bank.finish("--ignore-ledgers", 411, code=7).stderr)
+        self.assertIn("is copied back", bank.finish("--ignore-ledgers", f"8,411,{LEDGER}", code=2).stderr)
+        self.assertEqual(bank.dump(), before)
+        bank.finish("--ignore-ledgers", "8,411")
+        self.assertEqual((bank.count(), bank.has_write_block()), (102, False))
+
+    def test_finish_checks_the_whole_history_if_the_position_of_the_cutover_is_unknown(self):
+        bank = self.copied_bank()
+        pay_in_another_ledger(bank, 101)
+        bank.migrate("cutover")
+        bank.sql("ALTER TABLE jangbu_migration.state DROP cutover_cursor, DROP cutover_log_time")
+        for has_write_block in (True, False):
+            self.assertEqual(bank.has_write_block(), has_write_block)
+            self.assertIn("aren't suspended", bank.migrate("failback", "--finish", code=7).stderr)
+            self.assertIn("ledger(s) 411, whose", bank.finish(code=7).stderr)
+            bank.finish("--ignore-ledgers", 411)
+
+    def test_a_hold_that_expires_while_writes_are_suspended_is_released_in_the_source(self):
+        reserve = "UPDATE wallets SET held = held + $4::numeric WHERE id = $2::key"
+        insert = "INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, 'pending')"
+        failback = dict(pending=f"WITH reserved AS ({reserve}) {insert}", expiry=reserve.replace("+", "-"))
+        bank = self.bank_with_holds(failback=failback)
+        bank.migrate("cutover")
+        bank.transfer(101, 2, 3, 500, "--pending", "--expires-after", 2)
+        bank.jangbu("suspend", "writes")
+        wait_for("the expiry", lambda: json.loads(bank.jangbu("account", "show", 2))[0]["debits_pending"] == "0")
+        bank.finish()
+        self.assertEqual((bank.count(), bank.sql("SELECT held FROM wallets WHERE id = 2")), (101, ["0.00"]))
+
+    def test_finish_requires_only_the_auditor_role(self):
+        bank = self.write_blocked_bank()
+        bank.jangbu("token", "create", "audit", "--role", "auditor", "--ledgers", "all", "--out", "audit.token")
+        self.assertIn("auditor role", bank.finish("--token-file", "all.token", code=5).stderr)
+        bank.finish("--token-file", "audit.token")
+        self.assertFalse(bank.has_write_block())
+
+    def test_an_identical_retry_of_a_migrated_record_exists(self):
+        bank = self.write_blocked_bank()
+        bank.jangbu("token", "create", "shop", "--role", "writer", "--ledgers", "all", "--out", "shop.token")
+
+        def status(kind, record):
+            body = {kind: [record | dict(ledger=LEDGER, code=1)]}
+            return bank.call_api("POST", f"/v1/{kind}", body, token="shop.token")["results"][0]["status"]
+
+        self.assertIn("imported", bank.jangbu("transfer", "show", 1))
+        payment = dict(id="1", debit_account_id="1", credit_account_id="2", amount="10000000")
+        self.assertEqual(status("transfers", payment), "exists")
+        other = ["--id", 1, "--from", 1, "--to", 2, "--amount", 1, "--ledger", LEDGER, "--code", 1]
+        refusal = bank.command("jangbu", "transfer", "create", *other, code=7).stderr
+        self.assertIn("exists_with_different_amount", refusal)
+        self.assertEqual(status("accounts", dict(id="2", flags=["debits_must_not_exceed_credits"])), "exists")
+        bank.assert_equal()
 
     def test_finish_gives_up_behind_a_long_reader(self):
         bank = self.write_blocked_bank()
         reader = Session(bank)
         reader("BEGIN; SELECT count(*) FROM payments")
-        self.assertIn("the write block is still in place", bank.start("failback", "--finish").finish(4))
+        self.assertIn("the write block is still in place", bank.finish(code=4).stderr)
         self.assertTrue(bank.has_write_block())
         reader("COMMIT")
-        bank.migrate("failback", "--finish")
+        bank.finish()
         self.assertFalse(bank.has_write_block())
 
     def test_finish_without_a_write_block_fails_only_for_what_the_source_lacks(self):
         bank = self.write_blocked_bank()
-        bank.migrate("failback", "--finish")
+        bank.finish()
         bank.sql("SELECT apply_payment(101, 2, 3, 1)")
-        bank.migrate("failback", "--finish")
+        bank.finish()
         bank.transfer(777001, 2, 3, 100)
-        self.assertIn("transfer 777001", bank.migrate("failback", "--finish", code=3).stderr)
+        self.assertIn("transfer 777001", bank.finish(code=3).stderr)
 
     def test_a_statement_that_books_another_payment_commits_nothing(self):
         bank = self.write_blocked_bank()
         bank.transfer(101, 2, 3, 100)
         for right, wrong in [("$1::key", "999"), ("$2::key, $3::key", "$3::key, $2::key"), ("$4::numeric", "0.01")]:
             bank.configure("owner", failback=FAILBACK | dict(transfer=FAILBACK["transfer"].replace(right, wrong)))
-            self.assertIn("transfer 101", bank.migrate("failback", "--finish", code=7).stderr)
+            self.assertIn("transfer 101", bank.finish(code=7).stderr)
             self.assertEqual(bank.count(), 100)
         bank.configure("owner")
-        bank.migrate("failback", "--finish")
+        bank.finish()
         bank.assert_equal()
 
     def test_it_stops_when_the_ledger_has_lost_payments_that_came_back(self):
         bank = self.write_blocked_bank()
-        bank.jangbu("backup", "run", "backup")
+        bank.jangbu("backup", "run", "backup", "--unencrypted")
         pay_in_jangbu(bank, 3)
         failback = bank.start("failback")
         wait_for_count(bank, failback, 103)
         bank.restore("backup", node=2)
         pay_in_jangbu(bank, 5, first=2 * 10**30)
         failback.finish(7)
-        self.assertIn("history", bank.migrate("failback", "--finish", code=7).stderr.lower())
+        self.assertIn("history", bank.finish(code=7).stderr.lower())
         self.assertEqual(bank.count(), 103)
         self.assertTrue(bank.has_write_block())
 
     def test_a_cluster_that_was_restored_to_before_the_cut_over_is_filled_again(self):
         bank = self.copied_bank()
-        bank.jangbu("backup", "run", "backup")
+        bank.jangbu("backup", "run", "backup", "--unencrypted")
         bank.sql("SELECT apply_payment(101, 2, 3, 1)")
         bank.copy()
         bank.migrate("cutover")
@@ -1785,7 +1886,7 @@ class Failback(Case):
         ids = {balance(row): int(row["id"]) for row in bank.export()("accounts")}
         first, *others = (ids[cents] for cents in sorted(ids))
         bank.create(f"{LARGE_ID + n},{id},{first},25" for n, id in enumerate(others))
-        bank.migrate("failback", "--finish")
+        bank.finish()
         expected = [f"{wallet},{n}.75" for n, wallet in enumerate(wallets[1:])]
         self.assertEqual(bank.sql("SELECT id, balance FROM wallets WHERE NOT may_overdraw ORDER BY balance"), expected)
         return bank, [first, *others]
@@ -1826,7 +1927,7 @@ class Failback(Case):
             "account", "create", "--id", ledger_id("alice"), "--ledger", LEDGER, "--code", 1, "--reference", "alice"
         )
         bank.transfer(ledger_id("order-77"), ledger_id("al"), ledger_id("alice"), 25, "--reference", "order-77")
-        bank.migrate("failback", "--finish")
+        bank.finish()
         self.assertEqual(bank.sql("SELECT id, payer, payee FROM payments WHERE amount < 1"), ["order-77,al,alice"])
 
     def test_white_space_is_kept_in_a_memo_and_refused_in_an_id(self):
@@ -1854,7 +1955,7 @@ class Failback(Case):
             "😀",
         )
         bank.transfer(101, 2, 50, 100, "--memo", "😀")
-        bank.migrate("failback", "--finish")
+        bank.finish()
         bank.assert_equal()
 
     def test_a_statement_reads_text_that_the_encoding_has(self):
@@ -1865,7 +1966,7 @@ class Failback(Case):
             bank = self.write_blocked_bank(encoding=encoding)
             bank.configure("owner", failback=failback)
             bank.transfer(101, 2, 3, 100, "--memo", "가")
-            bank.migrate("failback", "--finish")
+            bank.finish()
 
     def test_finish_prints_the_statements_that_advance_the_sequences(self):
         bank = self.copied_bank()
@@ -1875,9 +1976,7 @@ class Failback(Case):
         bank.sql("CREATE SEQUENCE numbers OWNED BY payments.id")
         bank.migrate("cutover")
         bank.transfer(LARGE_ID, 2, 3, 100)
-        first, repeated = (
-            re.findall("^SELECT setval.*", bank.migrate("failback", "--finish").stderr, re.M) for _ in range(2)
-        )
+        first, repeated = (re.findall("^SELECT setval.*", bank.finish().stderr, re.M) for _ in range(2))
         self.assertEqual((bank.sql("".join(first)), repeated), (["500", "100"], first))
 
     def test_uuids_go_there_and_back(self):

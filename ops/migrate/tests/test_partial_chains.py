@@ -10,6 +10,7 @@ from bank import ACCOUNTS, LEDGER, TRANSFERS, Bank, scale_of
 OTHER = 840
 PAYER = {LEDGER: "2", OTHER: "50"}
 PAYEE = {LEDGER: "3", OTHER: "51"}
+IGNORE_OTHER = ["--ignore-ledgers", OTHER]
 #: The ledgers of chains whose first part, middle, last part or both ends are in the source's ledger.
 SHAPES = [[LEDGER, OTHER], [OTHER, LEDGER, OTHER], [OTHER, LEDGER], [LEDGER, OTHER, LEDGER]]
 
@@ -74,11 +75,13 @@ class PartialChains(unittest.TestCase):
 
     def assert_stops(self, after, *options, cause=f"which belongs to ledger {OTHER}"):
         """Checks that repeated runs fail, and that the source's newest payment is the last transfer of `after`."""
-        for finish in ["--finish"], [], ["--finish"]:
+        self.bank.jangbu("suspend", "writes")
+        for finish in ["--finish", *IGNORE_OTHER], [], ["--finish", *IGNORE_OTHER]:
             error = self.bank.migrate("failback", *finish, *options, code=7).stderr
             self.assertRegex(error, f"only part of a chain would be copied back: .*{cause}")
             self.assertEqual(self.bank.sql("SELECT id FROM payments ORDER BY seq DESC LIMIT 1"), [after[-1]["id"]])
             self.assertTrue(self.bank.has_write_block())
+        self.bank.jangbu("resume", "writes")
 
     def assert_each_shape_stops_until_it_is_booked_by_hand(self, book):
         for ledgers in SHAPES:
@@ -89,7 +92,7 @@ class PartialChains(unittest.TestCase):
             for transfer in partial:
                 if transfer["ledger"] == LEDGER:
                     self.repair(f"SELECT apply_payment({transfer['id']}, 2, 3, 0.01)")
-        self.bank.migrate("failback", "--finish")
+        self.bank.finish(*IGNORE_OTHER)
 
     def test_a_chain_across_ledgers_stops_each_run(self):
         self.assert_each_shape_stops_until_it_is_booked_by_hand(self.book_chain)
@@ -104,7 +107,7 @@ class PartialChains(unittest.TestCase):
         self.assert_stops(whole)
 
         self.repair("INSERT INTO wallets VALUES (50, true), (51, true)")
-        self.bank.migrate("failback", "--finish")
+        self.bank.finish()
         self.bank.assert_equal()
 
     def test_accept_must_leave_out_a_whole_chain(self):
@@ -113,7 +116,7 @@ class PartialChains(unittest.TestCase):
         reversal = self.book_chain([LEDGER, LEDGER], debit_account_id="3", credit_account_id="2")
         self.assert_stops(whole, *self.accept([chain[0], reversal[0]]), cause="--accept excludes")
 
-        self.bank.migrate("failback", "--finish", *self.accept(chain + reversal))
+        self.bank.finish(*IGNORE_OTHER, *self.accept(chain + reversal))
         self.assertEqual(self.bank.count(), 101)
 
     def test_a_credential_that_could_overlook_the_start_of_a_chain_is_refused(self):
@@ -122,14 +125,15 @@ class PartialChains(unittest.TestCase):
         self.book_chain([OTHER, LEDGER])
         bank.jangbu("token", "create", "one", "--role", "reader", "--ledgers", LEDGER, "--out", "one.token")
         cluster = ["--endpoints", bank.endpoints[0], "--ca", "jangbu-dev/certs/client-authority.crt"]
-        error = bank.migrate("failback", "--finish", *cluster, "--token-file", "one.token", code=5).stderr
+        error = bank.finish(*cluster, "--token-file", "one.token", code=5).stderr
         self.assertIn("doesn't cover all ledgers", error)
         self.assertEqual(bank.count(), 100)
-        self.assert_stops(whole, *cluster, "--token-file", "all.token")
+        bank.jangbu("token", "create", "audit", "--role", "auditor", "--ledgers", "all", "--out", "audit.token")
+        self.assert_stops(whole, *cluster, "--token-file", "audit.token")
 
     def test_chains_of_other_ledgers_are_skipped(self):
         self.book_chain([OTHER] * 600)
         self.book_chain([LEDGER, LEDGER])
         self.book_chain([OTHER, OTHER])
-        self.bank.migrate("failback", "--finish")
+        self.bank.finish(*IGNORE_OTHER)
         self.assertEqual(self.bank.count(), 102)

@@ -5,10 +5,14 @@
 //!   read. A transfer that `--accept` lists as extra is left out.
 //! * A statement commits only if the query of transfers then returns the payment.
 //! * `--finish` succeeds only if the ledger had no change that the source lacks when the write block was gone.
+//! * `--finish` checks its preconditions before it changes anything, and again just before and after it commits the
+//!   removal of the write block. So it also detects a write for which the suspension was lifted in between.
 //! * A change without a statement for its kind stops the command. Neither its chain nor anything after it is applied.
 //! * A linked chain, such as the legs of a group of steps, is applied in one transaction. If a part of it can't come
 //!   back, the command stops before the chain, and so does each later run.
 //! * The events of all ledgers are read, because nothing in a chain's last transfer shows that it ends a chain.
+
+mod preconditions;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,6 +38,7 @@ use jangbu_proto::json::{AccountView, ChangeEventView};
 use serde::Serialize;
 use tokio_postgres::{Statement, types::Type};
 
+use self::preconditions::Preconditions;
 use super::persist;
 use crate::{
     compare,
@@ -49,8 +54,8 @@ use crate::{
 /// How many events a transaction applies, unless one chain has more. The transaction holds the locks of their rows.
 const PAGE: u32 = 500;
 
-const BOOK_BY_HAND: &str = "revoke the application's credential, then update the source with the extra transfers that \
-    `jangbu reconcile` lists, or with the hold's expiry";
+const BOOK_BY_HAND: &str = "suspend writes, then update the source with the extra transfers that `jangbu reconcile` \
+    lists, or with the hold's expiry";
 
 const REPAIR: &str = "the write block is still in place: correct [failback], then run `SET jangbu.back = on` as the \
     role that ran `cutover` and correct the rows; or use --accept";
@@ -67,20 +72,26 @@ const PARTIAL_CHAIN: &str = "no part of the chain was applied, and the write blo
 #[command(after_help = "Examples:
   # run continuously after the cutover
   jangbu migrate failback migrate.toml
-  # to switch back: revoke the application's credential, then run
+  # to switch back
+  jangbu suspend writes
   jangbu migrate failback migrate.toml --finish
 
 [failback] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
 pending, post, void, expiry, control. All parameters are text: $1 id, $2 debit account, $3 credit account,
 $4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the new account as JSON.
 The command exits with code 7 if a change has no statement, if a restore has lost events, or if only part of
-a linked chain or group would be copied back. The credential must have access to all ledgers.")]
+a linked chain or group would be copied back. The credential needs the reader role for all ledgers,
+or with --finish the auditor role.")]
 pub struct Arguments {
     /// The migration file.
     config: PathBuf,
-    /// Catch up, reconcile, and drop the write block. Stop all writes to the ledger first.
+    /// Catch up, reconcile, and drop the write block. Requires that the cluster's writes are suspended.
     #[arg(long)]
     finish: bool,
+    /// Comma-separated numbers of the ledgers that stay in Jangbu. --finish refuses if any other ledger has changed
+    /// since the cutover and isn't copied back.
+    #[arg(long, value_name = "LEDGERS", value_delimiter = ',', requires = "finish")]
+    ignore_ledgers: Vec<u32>,
     /// A file of known differences from `jangbu reconcile`, with a reason in each row. Records that the file lists as
     /// extra aren't applied.
     #[arg(long, value_name = "FILE")]
@@ -123,20 +134,29 @@ impl Arguments {
                 return Ok(None);
             };
             has_seen_write_block = true;
-            loop {
-                let has_more = failback.apply_page().await?;
-                if self.finish && !has_more {
-                    break;
+            if !self.finish {
+                loop {
+                    failback.apply_page().await?;
                 }
             }
-            Ok(Some(failback))
+
+            let cutover = Position::of_cutover(&failback.writer).await?;
+            let preconditions =
+                Preconditions::require(global, target, &failback.ledgers, &self.ignore_ledgers, cutover).await?;
+            while failback.apply_page().await? {}
+            Ok(Some((failback, preconditions)))
         });
 
-        let Some(failback) = caught_up.await? else {
+        let Some((failback, preconditions)) = caught_up.await? else {
             output::note("there is no write block: the source accepts writes");
             if !self.finish && !has_seen_write_block {
                 return Err(Failure::new(Kind::Conflict, "failback can only start after the cutover")
                     .advise("run `jangbu migrate cutover` first"));
+            }
+            if self.finish {
+                // The position of the cutover was dropped with the write block.
+                let copied = records::ledgers(&migration.read_all().await?.0);
+                Preconditions::require(global, target, &copied, &self.ignore_ledgers, Position::START).await?;
             }
             warn_of_sequences(
                 &write_block::setval_statements(&postgres.connect().await?, &migration.write_block).await?,
@@ -149,22 +169,25 @@ impl Arguments {
                 .retain(|difference| matches!(difference.kind, DifferenceKind::Extra | DifferenceKind::Different));
             return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
         };
-        Self::reconcile_and_unblock(&failback, &migration, global).await
+        Self::reconcile_and_unblock(&failback, &preconditions, &migration, global).await
     }
 
     /// Drops the write block if both sides agree, and prints the result.
     async fn reconcile_and_unblock(
         failback: &Failback<'_>,
+        preconditions: &Preconditions<'_>,
         migration: &Migration,
         global: &GlobalOptions,
     ) -> Result<(), Failure> {
         let (compared, mut differences) =
             source_comparison::compare(migration, failback.target, Duration::ZERO).await?;
         failback.compare_holds(&mut differences).await?;
+        // A change during the comparison causes differences, which must not be repaired by hand.
+        failback.require_unchanged(preconditions).await.map_err(within("the write block is still in place"))?;
         failback.accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
 
         let sequences = write_block::setval_statements(&failback.writer, &migration.write_block).await?;
-        failback.drop_write_block().await?;
+        failback.drop_write_block(preconditions).await?;
         warn_of_sequences(&sequences);
         warn_of_holds(compared.accounts_with_holds);
 
@@ -473,7 +496,7 @@ impl<'a> Failback<'a> {
     }
 
     /// Drops the write block, unless the ledger has changed by the time that the locks are taken.
-    async fn drop_write_block(&self) -> Result<(), Failure> {
+    async fn drop_write_block(&self, preconditions: &Preconditions<'_>) -> Result<(), Failure> {
         let begin_and_drop = format!("BEGIN;\n{}", write_block::DROP);
         if let Err(failure) =
             self.writer.execute(&begin_and_drop).await.map_err(within("the write block is still in place"))
@@ -488,26 +511,22 @@ impl<'a> Failback<'a> {
         }
 
         // The transaction is still open. After an error the connection is dropped, which rolls the transaction back.
-        if self.has_changes().await.map_err(within("the write block is still in place"))? {
-            return Err(Failure::new(
-                Kind::Conflict,
-                "the ledger is still receiving writes; the write block is still in place",
-            )
-            .advise("revoke the application's credential, and run the command again"));
-        }
+        self.require_unchanged(preconditions).await.map_err(within("the write block is still in place"))?;
 
-        // The ledger is checked again, because it may have been written to just before the commit.
+        // The ledger is checked again, because it may have changed just before the commit.
         let commit_and_check = async {
             self.writer.execute("COMMIT").await?;
-            self.has_changes().await
+            match self.require_unchanged(preconditions).await {
+                Err(refusal) if refusal.kind == Kind::Conflict => Ok(Some(refusal)),
+                checked => checked.map(|()| None),
+            }
         };
         match interruption::track("dropping the write block", commit_and_check).await {
-            Ok(false) => Ok(()),
-            Ok(true) => Err(Failure::new(
-                Kind::Unhealthy,
-                "the write block was dropped, but the ledger is still receiving writes",
-            )
-            .advise(BOOK_BY_HAND)),
+            Ok(None) => Ok(()),
+            Ok(Some(refusal)) => {
+                let message = format!("the write block was dropped, but {refusal}");
+                Err(Failure::new(Kind::Unhealthy, message).advise(BOOK_BY_HAND))
+            }
             Err(failure) => {
                 Err(Failure::new(Kind::OutcomeUnknown, format!("the write block may or may not exist: {failure}"))
                     .advise("run the command again"))
@@ -515,8 +534,11 @@ impl<'a> Failback<'a> {
         }
     }
 
-    /// Returns whether the ledger has a change event or an account after the position. Blocks on a quorum.
-    async fn has_changes(&self) -> Result<bool, Failure> {
+    /// Fails if a precondition no longer holds, or if the source's ledgers have a change event or an account after the
+    /// position. Blocks on a quorum.
+    async fn require_unchanged(&self, preconditions: &Preconditions<'_>) -> Result<(), Failure> {
+        preconditions.check().await?;
+
         let Failback { target, ledgers, position, .. } = self;
         let mut count = 0;
         let now = target::each_event(*target, ledgers, position.cursor, |_| {
@@ -525,7 +547,12 @@ impl<'a> Failback<'a> {
         });
         let timestamps = position.log_time + 1..=now.await?.log_time;
         target::each_account(*target, ledgers, timestamps, |_| count += 1).await?;
-        Ok(count > 0)
+        if count > 0 {
+            let message = "the ledger changed during the comparison: a hold expired, or writes were briefly resumed";
+            return Err(Failure::new(Kind::Conflict, message)
+                .advise("keep writes suspended, and run the command again: it copies the change back"));
+        }
+        Ok(())
     }
 
     /// Begins a transaction that moves the stored position to `next`.
