@@ -11,6 +11,7 @@ use jangbu_formats::import::extract::{NOT_NFC, Problem};
 use jangbu_program::{
     atomic_file,
     failure::{Failure, IoContext as _, Kind},
+    table::{self, Columns, NamedRow, Others},
     text,
 };
 use serde::Serialize;
@@ -75,8 +76,7 @@ pub struct Difference {
 const COLUMNS: [&str; 11] =
     ["kind", "record", "key", "id", "line", "field", "source", "ledger", "recorded", "difference", "reason"];
 
-/// The index of `reason` in `COLUMNS`.
-const REASON_COLUMN: usize = 10;
+const TABLE: Columns = Columns::Named { required: &COLUMNS, optional: &[], others: Others::Refused };
 
 impl Difference {
     /// Returns the difference for a row whose recorded balance doesn't follow from the account's previous one, or whose
@@ -134,7 +134,7 @@ impl fmt::Display for Difference {
 /// Writes the differences as a CSV file in which a spreadsheet evaluates no cell.
 ///
 /// Refuses to replace one of the `inputs`, or a file that has reasons. Also refuses to replace a file that can't be
-/// read as differences, because a spreadsheet may have saved reasons in another dialect.
+/// read as differences, because it may have reasons too.
 ///
 /// `is_named` says that the user has typed the path, which may then be a link or a pipe.
 pub fn write<'a>(
@@ -184,21 +184,22 @@ fn unexplained_count(path: &Path) -> Option<usize> {
     if !path.symlink_metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0) {
         return Some(0);
     }
-    let rows = rows(path, atomic_file::open(path, File::options().read(true)).ok()?).ok()?;
-    if rows.iter().all(|row| row[REASON_COLUMN].trim().is_empty()) { Some(rows.len()) } else { None }
+    let file = atomic_file::open(path, File::options().read(true)).ok()?;
+    let mut count = 0;
+    let read = table::read(&path.display().to_string(), file, TABLE, |row| {
+        count += 1;
+        if row.get("reason").is_empty() { Ok(()) } else { Err("the row has a reason".into()) }
+    });
+    read.is_ok().then_some(count)
 }
 
 fn one_line(cell: &str) -> String {
     text::printable(cell).replace('\n', "\\n").replace('\t', "\\t")
 }
 
-fn rows(path: &Path, file: File) -> Result<Vec<Vec<String>>, Failure> {
-    let invalid = |error: csv::Error| Failure::usage(format!("{}: {error}", path.display()));
-    let mut reader = csv::Reader::from_reader(file);
-    if !reader.headers().map_err(invalid)?.iter().eq(COLUMNS) {
-        return Err(Failure::usage(format!("{}: the header must be {}", path.display(), COLUMNS.join(","))));
-    }
-    reader.records().map(|row| Ok(row.map_err(invalid)?.iter().map(text::from_csv_cell).collect())).collect()
+/// Returns a row's cells in the order of `COLUMNS`, without their escapes.
+fn unescaped_cells(row: &NamedRow) -> [String; COLUMNS.len()] {
+    COLUMNS.map(|name| text::from_csv_cell(row.get(name)))
 }
 
 /// Differences that a person has explained, with how often each is listed.
@@ -208,16 +209,14 @@ pub struct Accepted(HashMap<Vec<String>, usize>);
 impl Accepted {
     pub fn read(path: Option<&Path>) -> Result<Accepted, Failure> {
         let Some(path) = path else { return Ok(Accepted::default()) };
-        let rows = rows(path, File::open(path).map_err(|error| Failure::unreadable(path, &error))?)?;
-        if let Some(index) = rows.iter().position(|row| row[REASON_COLUMN].trim().is_empty()) {
-            let message =
-                format!("{}, line {}: reason: must explain why the difference is accepted", path.display(), index + 2);
-            return Err(Failure::usage(message).advise("fill in the reason, or remove the row"));
-        }
-        let mut counts = HashMap::new();
-        for row in &rows {
-            *counts.entry(identity(row)).or_default() += 1;
-        }
+        let mut counts: HashMap<Vec<String>, usize> = HashMap::new();
+        table::read_file(path, TABLE, |row| {
+            if row.get("reason").is_empty() {
+                return Err("reason: explain why the difference is accepted, or remove the row".into());
+            }
+            *counts.entry(identity(&unescaped_cells(row))).or_default() += 1;
+            Ok(())
+        })?;
         Ok(Accepted(counts))
     }
 
@@ -258,14 +257,14 @@ impl Accepted {
 }
 
 /// Returns the cells that must be equal for a difference to be the accepted one. Balances move with every payment, so
-/// only the amount by which they differ is compared.
+/// only the amount by which they differ is compared. White space around a cell is lost when a file is read.
 fn identity(cells: &[String]) -> Vec<String> {
     let compared: &[&str] = match cells[0].as_str() {
         "balance" | "held" => &["kind", "record", "id", "difference"],
         _ => &["kind", "record", "key", "id", "field", "source", "ledger"],
     };
     let named_cells = COLUMNS.into_iter().zip(cells);
-    named_cells.filter(|(name, _)| compared.contains(name)).map(|(_, cell)| cell.clone()).collect()
+    named_cells.filter(|(name, _)| compared.contains(name)).map(|(_, cell)| cell.trim().to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -291,7 +290,7 @@ mod tests {
         write(&path, false, &[text.clone(), balance.clone()], [].iter()).unwrap();
         let written = std::fs::read_to_string(&path).unwrap();
         assert!(written.contains(",'=1+1,") && written.contains("\"'-2+3") && written.contains(",-0.10,"), "{written}");
-        assert!(Accepted::read(Some(&path)).is_err_and(|failure| failure.message.contains("line 2: reason")));
+        assert!(Accepted::read(Some(&path)).is_err_and(|failure| failure.message.contains("line 2, reason")));
 
         std::fs::write(&path, written.replace(",\n", ",known\n")).unwrap();
         let accepted = Accepted::read(Some(&path)).unwrap();
@@ -306,5 +305,31 @@ mod tests {
         assert!(write(&link, true, &[], [].iter()).is_err(), "also through a link");
         std::fs::write(&path, written.replace(",\n", ",known, ticket 7\n")).unwrap();
         assert!(write(&path, false, &[], [].iter()).is_err(), "also in a file that isn't valid CSV");
+    }
+
+    #[test]
+    fn a_file_that_a_spreadsheet_has_saved_accepts_the_same_differences() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("accepted.csv");
+        let header = COLUMNS.join(";").to_uppercase();
+        let row = "different;transfer;7;7;;memo;Rent ;Fee;;";
+        let read = |reason: &str| {
+            std::fs::write(&path, format!("\u{feff}{header}\r\n{row};{reason}\r\n;;;;;;;;;;\r\n")).unwrap();
+            Accepted::read(Some(&path))
+        };
+        let difference = Difference {
+            record: "transfer",
+            key: "7".into(),
+            id: "7".into(),
+            field: "memo".into(),
+            source: "Rent ".into(),
+            ledger: "Fee".into(),
+            ..Difference::default()
+        };
+        assert!(read("known, ticket 7").unwrap().contains(&difference));
+        assert!(write(&path, false, &[], [].iter()).is_err(), "the reason would be lost");
+        assert!(
+            read("\"known").is_err_and(|failure| failure.message.contains("line 2, a quoted cell is never closed"))
+        );
     }
 }

@@ -11,7 +11,11 @@ use jangbu_client::{
     Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, EventStream, Transfer, TransferFlags,
     TransferId, system_clock,
 };
-use jangbu_program::{Failure, connection, interruption, text, time_zone};
+use jangbu_program::{
+    Failure, connection,
+    table::{self, Columns, NamedRow, Others},
+    text, time_zone,
+};
 
 use crate::{
     access::Access,
@@ -144,62 +148,78 @@ impl History {
         let accounts = read_accounts(accounts_path)?;
         let time_column = self.seconds_column.as_deref().unwrap_or("timestamp");
         let parse_time = if self.seconds_column.is_some() { parse_seconds } else { parse_timestamp };
+        let columns = Columns::Named {
+            required: &["id", time_column, "debit_account_id", "credit_account_id", "amount", "code"],
+            optional: &["ledger", "flags", "original_id"],
+            others: Others::Listed,
+        };
         let mut seen_ids = HashSet::new();
         let mut previous_timestamp = 0;
         for path in &self.csv {
-            read_csv(path, |row| {
-                if row.optional("ledger", parse_integer)?.is_some_and(|ledger: u32| ledger != config.ledger) {
-                    return Err(row.invalid("ledger", "doesn't match the ledger in the rules file"));
+            // A failure of `observe` isn't the row's fault, so it replaces the reader's error.
+            let mut observer_failure: Option<Failure> = None;
+            let read = table::read_file(path, columns, |row| {
+                if row.parse_optional("ledger", parse_integer)?.is_some_and(|ledger: u32| ledger != config.ledger) {
+                    return Err("ledger: doesn't match the ledger in the rules file".into());
                 }
-                let timestamp = row.get(time_column, parse_time)?;
+                let timestamp = row.parse(time_column, parse_time)?;
                 if timestamp < previous_timestamp {
-                    return Err(row.invalid(time_column, "is earlier than in the previous row"));
+                    return Err(format!("{time_column}: is earlier than in the previous row"));
                 }
                 previous_timestamp = timestamp;
 
-                let transfer = &mut Transfer {
-                    id: TransferId(row.get("id", text::id)?),
-                    amount: Amount(row.get("amount", text::number)?),
-                    code: row.get("code", parse_integer)?,
-                    flags: row.optional("flags", text::transfer_flags)?.unwrap_or_default(),
-                    timestamp,
-                    ..Transfer::default()
-                };
+                let transfer = parse_transfer(row, timestamp)?;
                 if !seen_ids.insert(transfer.id) {
-                    return Err(row.invalid("id", "duplicates an earlier row"));
+                    return Err("id: duplicates an earlier row".into());
                 }
-                if transfer.code == 0 {
-                    return Err(row.invalid("code", "must not be 0: a post must have the same code as its hold"));
-                }
-                let mut fields = transfer.shared_fields();
-                fields.original_id = TransferId(row.optional("original_id", text::id)?.unwrap_or_default());
-                transfer.set_shared_fields(fields).map_err(|invalid| row.invalid(invalid.field, invalid.reason))?;
-                if transfer.flags.contains(TransferFlags::REFUND) && fields.original_id == TransferId::ZERO {
-                    return Err(row.invalid("original_id", "a refund must specify the id of the original payment"));
-                }
-                if transfer.amount.0 == u128::MAX {
-                    return Err(row.invalid(
-                        "amount",
-                        "specify the amount that was actually posted, not the special value for the full amount",
-                    ));
-                }
-
-                let account = |column| {
-                    let id = row.get(column, text::id)?;
-                    accounts.get(&id).ok_or_else(|| row.invalid(column, "account not found in --accounts"))
+                let account = |column: &str| {
+                    let id = row.parse(column, text::id)?;
+                    accounts.get(&id).ok_or_else(|| format!("{column}: account not found in --accounts"))
                 };
-                observe(Event { transfer, payer: account("debit_account_id")?, payee: account("credit_account_id")? })
-            })?;
+                let payer = account("debit_account_id")?;
+                let payee = account("credit_account_id")?;
+                observe(Event { transfer: &transfer, payer, payee })
+                    .map_err(|failure| observer_failure.insert(failure).message.clone())
+            });
+            observer_failure.map_or(read, Err)?;
         }
         Ok(())
     }
 }
 
+/// Parses the transfer in a row, except for its accounts.
+fn parse_transfer(row: &NamedRow, timestamp: u64) -> Result<Transfer, String> {
+    let mut transfer = Transfer {
+        id: TransferId(row.parse("id", text::id)?),
+        amount: Amount(row.parse("amount", text::number)?),
+        code: row.parse("code", parse_integer)?,
+        flags: row.parse_optional("flags", text::transfer_flags)?.unwrap_or_default(),
+        timestamp,
+        ..Transfer::default()
+    };
+    if transfer.code == 0 {
+        return Err("code: must not be 0: a post must have the same code as its hold".into());
+    }
+    let mut fields = transfer.shared_fields();
+    fields.original_id = TransferId(row.parse_optional("original_id", text::id)?.unwrap_or_default());
+    transfer.set_shared_fields(fields).map_err(|invalid| format!("{}: {}", invalid.field, invalid.reason))?;
+    if transfer.flags.contains(TransferFlags::REFUND) && fields.original_id == TransferId::ZERO {
+        return Err("original_id: a refund must specify the id of the original payment".into());
+    }
+    if transfer.amount.0 == u128::MAX {
+        return Err(
+            "amount: specify the amount that was actually posted, not the special value for the full amount".into()
+        );
+    }
+    Ok(transfer)
+}
+
 /// Reads the ids of the fraudulent transfers from a CSV file.
 fn read_labels(path: &Path) -> Result<HashSet<u128>, Failure> {
+    let columns = Columns::Named { required: &["id"], optional: &[], others: Others::Listed };
     let mut ids = HashSet::new();
-    read_csv(path, |row| {
-        ids.insert(row.get("id", text::id)?);
+    table::read_file(path, columns, |row| {
+        ids.insert(row.parse("id", text::id)?);
         Ok(())
     })?;
     Ok(ids)
@@ -207,17 +227,19 @@ fn read_labels(path: &Path) -> Result<HashSet<u128>, Failure> {
 
 /// Reads the accounts of a CSV file, by id. Fails if an id is repeated.
 fn read_accounts(path: &Path) -> Result<HashMap<u128, Account>, Failure> {
+    let columns =
+        Columns::Named { required: &["id", "code"], optional: &["user_data_32", "timestamp"], others: Others::Listed };
     let mut accounts = HashMap::new();
-    read_csv(path, |row| {
+    table::read_file(path, columns, |row| {
         let account = Account {
-            id: AccountId(row.get("id", text::id)?),
-            code: row.get("code", parse_integer)?,
-            user_data_32: row.optional("user_data_32", parse_integer)?.unwrap_or_default(),
-            timestamp: row.optional("timestamp", parse_timestamp)?.unwrap_or_default(),
+            id: AccountId(row.parse("id", text::id)?),
+            code: row.parse("code", parse_integer)?,
+            user_data_32: row.parse_optional("user_data_32", parse_integer)?.unwrap_or_default(),
+            timestamp: row.parse_optional("timestamp", parse_timestamp)?.unwrap_or_default(),
             ..Account::default()
         };
         if accounts.insert(account.id.0, account).is_some() {
-            return Err(row.invalid("id", "duplicates an earlier row"));
+            return Err("id: duplicates an earlier row".into());
         }
         Ok(())
     })?;
@@ -281,39 +303,4 @@ fn parse_seconds(cell: &str) -> Result<u64, String> {
 
 fn parse_integer<T: TryFrom<u128>>(cell: &str) -> Result<T, String> {
     T::try_from(text::number(cell)?).map_err(|_| "the value is too large".into())
-}
-
-struct Row<'a> {
-    path: &'a Path,
-    header: &'a csv::StringRecord,
-    cells: &'a csv::StringRecord,
-}
-
-/// Visits each row of a CSV file with a header. Fails if a signal may have cut the input off.
-fn read_csv(path: &Path, mut visit: impl FnMut(Row<'_>) -> Result<(), Failure>) -> Result<(), Failure> {
-    let invalid = |error: csv::Error| Failure::usage(format!("{}: {error}", path.display()));
-    let mut reader = csv::Reader::from_path(path).map_err(invalid)?;
-    let header = reader.headers().map_err(invalid)?.clone();
-    let mut cells = csv::StringRecord::new();
-    while reader.read_record(&mut cells).map_err(invalid)? {
-        visit(Row { path, header: &header, cells: &cells })?;
-    }
-    interruption::check()
-}
-
-impl Row<'_> {
-    fn get<T>(&self, name: &str, parse: fn(&str) -> Result<T, String>) -> Result<T, Failure> {
-        self.optional(name, parse)?.ok_or_else(|| self.invalid(name, "the column is missing or the cell is empty"))
-    }
-
-    /// Parses the cell of a column. Returns `None` if the column is missing or the cell is empty.
-    fn optional<T>(&self, name: &str, parse: fn(&str) -> Result<T, String>) -> Result<Option<T>, Failure> {
-        let cell = self.header.iter().zip(self.cells).find(|(column, cell)| *column == name && !cell.is_empty());
-        cell.map(|(_, cell)| parse(cell).map_err(|error| self.invalid(name, &error))).transpose()
-    }
-
-    fn invalid(&self, name: &str, why: &str) -> Failure {
-        let line = self.cells.position().map_or(0, csv::Position::line);
-        Failure::usage(format!("{}, line {line}, {name}: {why}", self.path.display()))
-    }
 }

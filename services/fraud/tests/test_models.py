@@ -159,7 +159,35 @@ class BadInput(unittest.TestCase):
                         HEADER,
                         [first, (dict(zip(HEADER.split(","), second)) | {field: cell}).values()],
                     )
-                    self.assertIn(f"transfers.csv, line 3, {field}: ", files.fraud("backtest", *FILES, code=2).stderr)
+                    self.assertIn(f"transfers.csv: line 3, {field}: ", files.fraud("backtest", *FILES, code=2).stderr)
+
+    def test_files_as_spreadsheets_save_them_are_read_or_refused_with_the_cause(self):
+        header = "id,timestamp,debit_account_id,credit_account_id,amount,code"
+        first, second = (f"{id},2026-03-05T10:00:00Z,100,10,5000,{PAYMENT}" for id in (1, 2))
+        with Files(rules()) as files:
+            files.put("accounts.csv", f"\ufeffID;Code\r\n10;{SHOP}\r\n100;{WALLET}\r\n;\r\n")
+            files.put("frauds.csv", "Id\tNote\n1\tstolen card\n")
+            for text in [
+                f"{header},Flags\n{first},pending\n{second},\n",
+                f"{header}\n{first}\n".replace(",", ";"),
+            ]:
+                with self.subTest(text):
+                    files.put("transfers.csv", text)
+                    result = files.fraud("backtest", *FILES, "--labels", "frauds.csv", "--summary")
+                    self.assertEqual(json.loads(result.stdout)["payments"], 1)
+                    self.assertIn("frauds.csv: these columns aren't read: `Note`", result.stderr)
+
+            files.put("transfers.csv", f'{header},memo\n{first},"Best Bakery\n{second},x\n')
+            self.assertIn("line 2, a quoted cell is never closed", files.fraud("backtest", *FILES, code=2).stderr)
+
+    def test_an_export_has_the_same_payments_as_the_files_that_were_imported(self):
+        with Ledger(rules()) as ledger:
+            write_payments(ledger)
+            ledger.load()
+            ledger.jangbu("export", "books", "--format", "csv")
+            exported = ["--csv", "books/transfers.csv", "--accounts", "books/accounts.csv"]
+            summaries = [ledger.fraud("backtest", *files, "--summary").stdout for files in (FILES, exported)]
+            self.assertEqual(*summaries)
 
     def test_what_would_judge_nothing_or_the_wrong_days_is_refused(self):
         with Files(rules()) as files:
@@ -173,4 +201,4 @@ class BadInput(unittest.TestCase):
             files.put_rows("transfers.csv", HEADER, [(*first[:-1], first[-1] // 10**9)])
             self.assertIn("--seconds-column", files.fraud("backtest", *FILES, code=2).stderr)
             files.put_rows("accounts.csv", "id,code,timestamp", [(1, 1, first[-1] // 10**9)])
-            self.assertIn("accounts.csv, line 2, timestamp", files.fraud("backtest", *FILES, code=2).stderr)
+            self.assertIn("accounts.csv: line 2, timestamp", files.fraud("backtest", *FILES, code=2).stderr)
