@@ -14,6 +14,8 @@ from psycopg.rows import DictRow
 from . import books, database, outbox
 from .database import Database
 
+CHARGE_COLUMNS = ("id", "customer", "cents")
+
 
 def rebook_orders(db: Database, eur: Ledger) -> Iterator[str]:
     """Yields each failure. The oldest order comes first, because its refund may have paid for a later order."""
@@ -78,11 +80,33 @@ def resend(eur: Ledger, outbox_rows: Iterable[DictRow]) -> Iterator[str]:
             yield f"{row['id']}: {outcome}"
 
 
+def read_charges(path: str) -> list[tuple[str, str, int]]:
+    """Returns each charge's id, customer and cents. Exits if a row is invalid, before anything is booked."""
+    with open(path, newline="", encoding="utf-8-sig") as file:
+        rows = csv.DictReader(file, strict=True)
+        try:
+            if missing := [name for name in CHARGE_COLUMNS if name not in (rows.fieldnames or [])]:
+                sys.exit(f"{path}: missing column {', '.join(missing)}; the header has {rows.fieldnames}")
+            return [parse_charge(row) for row in rows if any(row.values())]
+        except (csv.Error, ValueError) as error:
+            sys.exit(f"{path}: line {rows.reader.line_num}: {error}")
+
+
+def parse_charge(row: dict[str | None, str]) -> tuple[str, str, int]:
+    # DictReader puts surplus cells under the key None.
+    if None in row:
+        raise ValueError("the row has more cells than the header")
+    if empty := [name for name in CHARGE_COLUMNS if not row[name]]:
+        raise ValueError(f"{empty[0]} is empty")
+    return row["id"], row["customer"], int(row["cents"])
+
+
 def main(charges_path: str) -> None:
+    charges = read_charges(charges_path)
     eur = books.connect()
-    with open(charges_path, newline="") as charges, database.connect() as db:
-        for charge in csv.DictReader(charges):
-            books.top_up(eur, charge["id"], charge["customer"], int(charge["cents"]))
+    with database.connect() as db:
+        for charge_id, customer, cents in charges:
+            books.top_up(eur, charge_id, customer, cents)
         grants = db.execute("SELECT * FROM outbox WHERE step = 'grant' ORDER BY position")
         failures = [*resend(eur, grants), *rebook_orders(db, eur)]
         db.execute("UPDATE follower SET cursor = '0-0'")
