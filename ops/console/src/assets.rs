@@ -44,6 +44,7 @@ const WEB: &[(&str, &str, &[u8])] = web! {
     SCRIPT "trial-balance.js"
     SCRIPT "lines.js"
     SCRIPT "statement.js"
+    SCRIPT "cells.js"
     SCRIPT "transfer.js"
     SCRIPT "transaction.js"
     SCRIPT "flows.js"

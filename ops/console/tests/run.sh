@@ -15,6 +15,7 @@ export PICTURES=$WORK/pictures
 [ $# -eq 0 ] || [ "$1" = --document ] || PICTURES=$(realpath -m "$1")
 mkdir -p "$PICTURES"
 "$root/clients/typescript/build.sh" # the test of the sign-in uses the library
+node --test --test-reporter=spec "$here/cells.test.js"
 node --test --test-reporter=spec "$here/sign-in.test.js"
 node --test --test-reporter=spec "$here/console.test.js"
 if [ "${1:-}" = --document ]; then

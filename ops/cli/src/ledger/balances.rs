@@ -5,7 +5,10 @@
 //!   byte.
 //! * Rows are formatted as they are written, as there may be millions.
 //!
-//! Not here: the computation (`balances.rs` and `trial_balance.rs` in `ops/cluster`).
+//! Not here: the computation (`balances.rs` and `trial_balance.rs` in `ops/cluster`), and the escaping of CSV cells
+//! (`balances/cells.rs`).
+
+mod cells;
 
 use std::io::{self, Write};
 
@@ -29,9 +32,6 @@ use crate::common::{
     named_options::{PeriodEnd, ledger_number, one_ledger},
     notation::Notation,
 };
-
-/// The number of digits that spreadsheets keep of a number.
-const SPREADSHEET_DIGITS_MAX: usize = 15;
 
 /// The most columns that a report has: six numbers and a reference.
 const COLUMNS_MAX: usize = 7;
@@ -65,7 +65,8 @@ pub struct Arguments {
     /// Show the trial balance: sums by ledger and account code, and a total for each ledger.
     #[arg(long, value_name = "FIELD", value_enum)]
     by: Option<Grouping>,
-    /// Write CSV for spreadsheets. Numbers with more than 15 digits are written as ="..." to prevent rounding.
+    /// Write CSV for spreadsheets. Ids, and any reference or number that a spreadsheet would change, are written as
+    /// ="...". For scripts, use --output json.
     #[arg(long)]
     csv: bool,
 }
@@ -248,8 +249,12 @@ impl Report<'_> {
         let time_column = if self.basis == TimeBasis::Effective { "effective_at" } else { "at" };
         writeln!(out, "{time_column},{}", self.columns().join(","))?;
         for row in self.rows() {
-            let cells = row.cells(&Notation::default()).into_iter().map(csv_cell);
-            writeln!(out, "{at},{}", cells.collect::<Vec<_>>().join(","))?;
+            let values = row.cells(&Notation::default());
+            let escaped = self.columns().iter().zip(values).map(|(column, value)| match *column {
+                "id" | "reference" => cells::text_cell(&value),
+                _ => cells::number_cell(value),
+            });
+            writeln!(out, "{at},{}", escaped.collect::<Vec<_>>().join(","))?;
         }
         Ok(())
     }
@@ -276,18 +281,6 @@ impl Report<'_> {
         };
         serde_json::to_writer_pretty(&mut *out, &json)?;
         writeln!(out)
-    }
-}
-
-/// Escapes a cell, so that a spreadsheet neither rounds a long number nor evaluates text as a formula.
-fn csv_cell(cell: String) -> String {
-    let digits = cell.strip_prefix('-').unwrap_or(&cell);
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        text::csv_cell(&cell)
-    } else if digits.len() > SPREADSHEET_DIGITS_MAX {
-        format!(r#""=""{cell}""""#)
-    } else {
-        cell
     }
 }
 

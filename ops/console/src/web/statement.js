@@ -1,5 +1,6 @@
 /** Writes a statement as CSV in which spreadsheets keep Hangul, long ids and exact amounts intact. */
 
+import { line, numberCell, textCell } from "./cells.js";
 import {
   accountName,
   bookTime,
@@ -14,26 +15,6 @@ import { lineLabel, shownChange } from "./lines.js";
 
 /** The number of rows after which a file is cut. A spreadsheet takes a million; for more there is `jangbu export`. */
 export const rowsMax = 500_000;
-
-/** Spreadsheets keep fifteen digits of a number. */
-const DIGITS_MAX = 15;
-
-/** Returns a number's cell. A number that a spreadsheet would round becomes a formula whose value is text. */
-function numberCell(number) {
-  return number.replace(/[-.]/g, "").length > DIGITS_MAX ? `="${number}"` : number;
-}
-
-/**
- * Returns a text's cell, which a spreadsheet takes neither for a number nor for a formula. An apostrophe is put before
- * whatever could start a formula, also after a semicolon or a tab, which some spreadsheets take as separators.
- */
-function textCell(text) {
-  return /^\d+$/.test(text) ? `="${text}"` : text.replace(/(^|[;\t])(?=[\s"]*[=+\-@＝＋－＠])/g, "$1'");
-}
-
-function line(cells) {
-  return cells.map((cell) => (/[",\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell)).join(",");
-}
 
 const COLUMNS = [
   "date",
@@ -76,11 +57,11 @@ export function sheet({ account, rows, opening, closing }, from, to) {
       date,
       time,
       kind: textCell(lineLabel(row, ledger)),
-      party: numberCell(row.counterparty_id),
+      party: textCell(row.counterparty_id),
       party_name: textCell(accountName(row.counterparty_id) ?? ""),
       [change < 0n ? "out" : "in"]: numberCell(plainAmount(String(magnitude), ledger)),
       ...balance(row.balance_after),
-      transfer: numberCell(row.transfer_id ?? ""),
+      transfer: textCell(row.transfer_id ?? ""),
       reference: textCell(row.reference),
       memo: textCell(row.memo),
       party_reference: textCell(row.counterparty_reference ?? ""),
