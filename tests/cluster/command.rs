@@ -4,7 +4,7 @@
 
 use std::process::{Command, Output};
 
-use jangbu_tests::{Cluster, jangbu, until};
+use jangbu_tests::{Cluster, command_without_aws_variables, jangbu, until};
 use serde_json::Value;
 
 // The exit codes, as `jangbu --help` lists them.
@@ -23,7 +23,7 @@ pub(crate) fn run_command(cluster: &Cluster, arguments: &[&str]) -> Output {
 
 /// Runs a command with the endpoints of these nodes only.
 pub(crate) fn run_command_at(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Output {
-    output_of(Command::new(jangbu()).args(arguments).envs(cluster.environment(nodes, arguments)))
+    output_of(command_without_aws_variables(&jangbu()).args(arguments).envs(cluster.environment(nodes, arguments)))
 }
 
 /// Runs a command against all nodes of the cluster, and asserts its exit code.
@@ -50,7 +50,8 @@ pub(crate) fn json_output(cluster: &Cluster, arguments: &[&str]) -> Value {
 /// Runs a command without a cluster's environment variables, and asserts its exit code. Returns its standard output
 /// and its standard error.
 pub(crate) fn exits_standalone(expected: i32, arguments: &[&str]) -> (String, String) {
-    let output = output_of(Command::new(jangbu()).args(arguments).env_remove("JANGBU_GRPC_ENDPOINTS"));
+    let output =
+        output_of(command_without_aws_variables(&jangbu()).args(arguments).env_remove("JANGBU_GRPC_ENDPOINTS"));
     assert_exit_code(expected, &output, arguments);
     (text(&output.stdout), text(&output.stderr))
 }

@@ -6,14 +6,16 @@ use std::{
     convert::Infallible,
     fs,
     path::PathBuf,
-    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     task::{Context, Poll},
 };
 
 use jangbu_ledger::Transfer;
 use jangbu_proto::jangbu::v1::{Cursor, GetChangeEventsReply, GetChangeEventsRequest, Uint128};
-use jangbu_tests::{Cluster, DEADLINE, NodeClient, Settings, damage, jangbu_tlog, open_accounts, payment, until_ok};
+use jangbu_tests::{
+    Cluster, DEADLINE, NodeClient, Settings, command_without_aws_variables, damage, jangbu_tlog, open_accounts,
+    payment, until_ok,
+};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -159,7 +161,7 @@ struct Tlog {
 impl Tlog {
     /// Asserts the exit code, and returns standard output and standard error.
     fn run(&self, expected: i32, arguments: &str) -> (String, String) {
-        let mut command = Command::new(jangbu_tlog());
+        let mut command = command_without_aws_variables(&jangbu_tlog());
         command.args(arguments.split(' ')).current_dir(&self.directory).envs(self.environment.clone());
         let ended = tokio::task::block_in_place(|| command.output()).expect("the command starts");
         let [output, errors] = [&ended.stdout, &ended.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());

@@ -123,7 +123,7 @@ pub fn new_node_options(cluster: &mut Cluster) -> Vec<String> {
 /// Returns a shipped binary with its arguments, which are separated by spaces, to run in `directory`.
 pub fn command_in(directory: &Path, line: &str) -> Command {
     let (binary, arguments) = line.split_once(' ').expect("there are arguments");
-    let mut command = Command::new(jangbu().with_file_name(binary));
+    let mut command = crate::command_without_aws_variables(&jangbu().with_file_name(binary));
     command.args(arguments.split(' ')).current_dir(directory);
     command
 }

@@ -54,7 +54,7 @@ pub use history::{History, SentTransfer, TransferOutcome};
 pub use jangbu_proto::convert::Consistency;
 pub use node::{Addresses, Node, Sizes};
 pub use node_client::NodeClient;
-pub use process::{Ended, Process, Signal};
+pub use process::{Ended, Process, Signal, command_without_aws_variables};
 pub use relay::Relay;
 pub use s3::{Storage, StorageFault};
 pub use wait::{DEADLINE, until, until_ok, until_ok_with_progress};

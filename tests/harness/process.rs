@@ -1,6 +1,7 @@
 //! A child process: starts, signals and ends it.
 
 use std::{
+    env,
     fs::{self, File, OpenOptions},
     io::Write as _,
     os::unix::process::{CommandExt as _, ExitStatusExt as _},
@@ -23,6 +24,17 @@ pub enum Signal {
     Pause,
     /// SIGCONT: resume.
     Resume,
+}
+
+/// Returns a command that inherits no `AWS_` variable. Such a variable could lead a test to a real bucket.
+pub fn command_without_aws_variables(binary: &Path) -> Command {
+    let mut command = Command::new(binary);
+    for (name, _) in env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"AWS_") {
+            command.env_remove(name);
+        }
+    }
+    command
 }
 
 /// A child process, running or ended. Dropping it kills it.
@@ -53,7 +65,7 @@ impl Process {
         writeln!(output, "--- {} {}", binary.display(), arguments.join(" ")).expect("the log is writable");
 
         let to_log = || Stdio::from(output.try_clone().expect("a file descriptor can be cloned"));
-        let mut command = Command::new(binary);
+        let mut command = command_without_aws_variables(binary);
         command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null()).stdout(to_log()).stderr(errors.unwrap_or_else(to_log));
         // SAFETY: between fork and exec only a system call is made, which is safe to call there.

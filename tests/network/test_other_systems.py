@@ -6,7 +6,7 @@ from base64 import urlsafe_b64encode
 from harness import free_port, wait_for
 from surroundings import Case, LockedBucket, needs_own_hosts_file
 
-BACKUP = ["backup", "run", "s3://books/main"]
+BACKUP = ["backup", "run", "s3://books/main", "--unencrypted"]
 
 
 class Buckets(Case):
@@ -15,6 +15,14 @@ class Buckets(Case):
         self.url = self.serve(LockedBucket())
         self.address = self.url.removeprefix("https://")
         self.environment |= dict(AWS_ENDPOINT=self.url, AWS_ACCESS_KEY_ID="id", AWS_SECRET_ACCESS_KEY="hidden")
+        # No test may ask for the credentials of the machine that runs it, even if the code under test is wrong.
+        self.role_requests = []
+        self.environment["AWS_METADATA_ENDPOINT"] = self.serve(self.respond_with_role, "http")
+
+    def respond_with_role(self, request, _):
+        self.role_requests.append(request.path)
+        credentials = dict(AccessKeyId="id", SecretAccessKey="key", Token="token", Expiration="2999-01-01T00:00:00Z")
+        return 200, json.dumps(credentials).encode() if request.path.endswith("/role") else b"role", {}
 
     def test_a_backup_passes_a_proxy_to_a_locked_bucket_with_tls_1_2(self):
         tunnels = self.use_proxy()
@@ -33,16 +41,39 @@ class Buckets(Case):
         self.jangbu(*BACKUP, **plain)
 
     def test_a_machines_credentials_are_fetched_without_the_proxy(self):
-        credentials = dict(AccessKeyId="id", SecretAccessKey="key", Token="token", Expiration="2999-01-01T00:00:00Z")
-
-        def respond(request, _):
-            return 200, json.dumps(credentials).encode() if request.path.endswith("/role") else b"role", {}
-
         tunnels = self.use_proxy()
         del self.environment["AWS_ACCESS_KEY_ID"], self.environment["AWS_SECRET_ACCESS_KEY"]
         for scheme in ("http", "https"):
-            self.jangbu(*BACKUP, AWS_METADATA_ENDPOINT=self.serve(respond, scheme))
+            self.jangbu(*BACKUP, AWS_METADATA_ENDPOINT=self.serve(self.respond_with_role, scheme))
         self.assertEqual(set(tunnels), {self.address})
+
+    def test_the_machines_role_is_not_used_if_a_variable_rules_it_out(self):
+        self.jangbu(*BACKUP, AWS_PROFILE="backup", AWS_EC2_METADATA_DISABLED="true")
+        del self.environment["AWS_ACCESS_KEY_ID"], self.environment["AWS_SECRET_ACCESS_KEY"]
+        for name, value in [
+            ("AWS_EC2_METADATA_DISABLED", "true"),
+            ("AWS_EC2_METADATA_DISABLED", "TRUE"),
+            ("AWS_EC2_METADATA_DISABLED", "1"),
+            ("AWS_PROFILE", "backup"),
+            ("AWS_PROFILE", "default"),
+        ]:
+            with self.subTest(name=name, value=value):
+                self.assertIn(f"error: {name}", self.jangbu(*BACKUP, code=2, **{name: value}))
+        self.assertEqual(self.role_requests, [])
+
+        self.jangbu(*BACKUP, AWS_PROFILE="", AWS_EC2_METADATA_DISABLED="false")
+        self.assertNotEqual(self.role_requests, [])
+
+    def test_a_pods_role_is_used_without_the_metadata_service_but_not_in_place_of_a_profile(self):
+        del self.environment["AWS_ACCESS_KEY_ID"], self.environment["AWS_SECRET_ACCESS_KEY"]
+        (self.world.directory / "pod-token").write_text("token")
+        self.environment |= dict(
+            AWS_CONTAINER_CREDENTIALS_FULL_URI=self.environment["AWS_METADATA_ENDPOINT"] + "/pod/role",
+            AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE="pod-token",
+        )
+        self.jangbu(*BACKUP, AWS_EC2_METADATA_DISABLED="true")
+        self.assertEqual(set(self.role_requests), {"/pod/role"})
+        self.assertIn("error: AWS_PROFILE", self.jangbu(*BACKUP, code=2, AWS_PROFILE="backup"))
 
     def test_a_continuous_backup_continues_with_the_new_session_in_its_credentials_file(self):
         bucket, valid, uploaders = LockedBucket(), "first", set()
@@ -62,8 +93,7 @@ class Buckets(Case):
         environment = dict(
             AWS_ENDPOINT=self.serve(respond, "http"),
             AWS_ALLOW_HTTP="true",
-            # A backup that ignored the file must not ask for the credentials of the machine that runs the test.
-            AWS_METADATA_ENDPOINT=self.serve(lambda *_: (404, b"", {}), "http"),
+            AWS_METADATA_ENDPOINT=self.environment["AWS_METADATA_ENDPOINT"],
             AWS_SHARED_CREDENTIALS_FILE="credentials",
             AWS_PROFILE="backup",
         )

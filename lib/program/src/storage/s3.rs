@@ -85,8 +85,11 @@ pub(super) fn bucket(bucket_path: &str) -> Result<Storage, Failure> {
 
     let credentials: AwsCredentialProvider = match CredentialsFile::from_environment(&variables)? {
         Some(file) => Arc::new(file),
-        // Only a store that was built tells where its credentials come from.
-        None => Arc::new(CheckedCredentials(build(&builder, &variables)?.credentials().clone())),
+        None => {
+            variables::check_use_of_role(&variables)?;
+            // Only a store that was built tells where its credentials come from.
+            Arc::new(CheckedCredentials(build(&builder, &variables)?.credentials().clone()))
+        }
     };
     let builder = builder.with_credentials(credentials);
     Ok(Storage::Bucket { store: Arc::new(build(&builder, &variables)?), prefix })

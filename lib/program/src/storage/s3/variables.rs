@@ -5,6 +5,7 @@
 //! Invariants
 //! * An error names the variable, and doesn't quote its value, which may be a secret.
 //! * A bucket is reached in plain text only if `AWS_ALLOW_HTTP` allows that.
+//! * No role is used in place of the profile in `AWS_PROFILE`, and `AWS_EC2_METADATA_DISABLED` is honoured.
 
 use std::{env, fs};
 
@@ -28,7 +29,7 @@ pub(super) fn read() -> Result<Vec<Variable>, Failure> {
     if !in_lower_case("AWS_PROXY_URL").is_empty() {
         return Err(invalid("AWS_PROXY_URL", "isn't supported: specify the proxy in HTTPS_PROXY"));
     }
-    let allows_http = allows_http()?;
+    let allows_http = is_true("AWS_ALLOW_HTTP")?;
     let mut variables = Vec::new();
     for (name, value) in env::vars_os() {
         let name = name.to_string_lossy().into_owned();
@@ -43,6 +44,30 @@ pub(super) fn read() -> Result<Vec<Variable>, Failure> {
         variables.push(variable);
     }
     Ok(variables)
+}
+
+/// Fails if `object_store` would use a role that the environment rules out. It ignores the two variables that do so.
+///
+/// Without an access key, it takes the first of these: a web identity, a container's role, and the machine's role.
+pub(super) fn check_use_of_role(variables: &[Variable]) -> Result<(), Failure> {
+    let has = |key: Key| variables.iter().any(|variable| variable.key == key);
+    // As in Amazon's own tools, an access key in the environment takes precedence over a profile.
+    if has(Key::AccessKeyId) {
+        return Ok(());
+    }
+    if !in_lower_case("AWS_PROFILE").is_empty() {
+        let why = "selects a profile, but AWS_SHARED_CREDENTIALS_FILE doesn't specify the file with its access key";
+        return Err(invalid("AWS_PROFILE", why));
+    }
+
+    let has_web_identity = has(Key::WebIdentityTokenFile) && has(Key::RoleArn);
+    let has_container_role = has(Key::ContainerCredentialsRelativeUri)
+        || (has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile));
+    if !has_web_identity && !has_container_role && is_true("AWS_EC2_METADATA_DISABLED")? {
+        let why = "forbids using the machine's role, and no access key is set";
+        return Err(invalid("AWS_EC2_METADATA_DISABLED", why));
+    }
+    Ok(())
 }
 
 /// Returns the setting that a variable makes, or `None` for a variable of another program.
@@ -132,12 +157,11 @@ pub(super) fn fits_in_host_name(name: &str) -> bool {
         && parse_url(&format!("https://{name}.example")).is_some()
 }
 
-fn allows_http() -> Result<bool, Failure> {
-    const NAME: &str = "AWS_ALLOW_HTTP";
-    match in_lower_case(NAME).as_str() {
+fn is_true(name: &str) -> Result<bool, Failure> {
+    match in_lower_case(name).as_str() {
         "true" => Ok(true),
         "false" | "" => Ok(false),
-        _ => Err(invalid(NAME, "must be true or false")),
+        _ => Err(invalid(name, "must be true or false")),
     }
 }
 
