@@ -55,7 +55,7 @@ def issue_to_nodes(deployment, days, expires_in_s=None):
 
 def start_backup(deployment, location, **environment):
     deployment.jangbu("token", "create", "backup", "--role", "backup", "--ledgers", "all", "--out", "backup.token")
-    command = ["jangbu", "backup", "run", location, "--follow", "--token-file", "backup.token"]
+    command = ["jangbu", "backup", "run", location, "--unencrypted", "--follow", "--token-file", "backup.token"]
     backup = deployment.spawn(*command, **environment)
     deployment.node_reporting("jangbu_continuous_backup_reporting")
     return backup

@@ -2,9 +2,10 @@
 //! name.
 
 mod lost_history;
+mod new_location;
 
 use std::{
-    fs,
+    env, fs,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process::Command,
@@ -22,7 +23,7 @@ use jangbu_proto::{
 use jangbu_raft_store::UNFINISHED_RESTORE_FILE;
 use jangbu_tests::{
     Cluster, DEADLINE, Node, NodeClient, Payments, Process, Settings, Signal, Sizes, Storage, StorageFault, Workload,
-    check_history, damage, jangbu, jangbud, payment, replicas_agree, until, until_ok,
+    check_history, command_without_aws_variables, damage, jangbu, jangbud, payment, replicas_agree, until, until_ok,
 };
 use jangbu_transport::TcpTransport;
 use s3s::{auth::SimpleAuth, service::S3ServiceBuilder};
@@ -94,7 +95,7 @@ impl Bank {
 /// Runs a command, and asserts its exit code. The variables of `more` override those of `environment`. Returns the
 /// output as JSON, which is null for other output, and the standard error.
 fn ask(environment: &[(&str, String)], expected: i32, more: &[(&str, &str)], arguments: &[&str]) -> (Value, String) {
-    let mut command = Command::new(jangbu());
+    let mut command = command_without_aws_variables(&jangbu());
     command.args(arguments).envs(environment.iter().cloned()).envs(more.iter().copied());
     let output = output_of(&mut command);
     assert_exit_code(expected, &output, arguments);
@@ -473,6 +474,23 @@ async fn pruning_keeps_retained_backups_intact_and_every_node_reports_the_newest
     assert_eq!(damage::files_under(&bank.location).len(), before);
 }
 
+#[test]
+fn the_harness_passes_on_no_aws_variable() {
+    // A test can't safely change its own environment, so it runs itself again with the variable.
+    if env::var_os("AWS_METADATA_ENDPOINT").is_none() {
+        let mock = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let mut rerun = Command::new(env::current_exe().expect("the test has a path"));
+        rerun.arg("the_harness_passes_on_no_aws_variable");
+        rerun.env("AWS_METADATA_ENDPOINT", format!("http://{}", mock.local_addr().expect("it is bound")));
+        let output = rerun.output().expect("the test starts");
+        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+        return;
+    }
+    let mut printenv = command_without_aws_variables(Path::new("printenv"));
+    let output = printenv.arg("AWS_METADATA_ENDPOINT").output().expect("printenv starts");
+    assert!(output.stdout.is_empty(), "{output:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     let bank = Bank::open(1).await;
@@ -480,14 +498,14 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     let environment = bank.with_storage(storage.environment());
     let ask = |expected, more: &[_], arguments: &[_]| ask(&environment, expected, more, arguments);
     let location = "s3://money/bank";
-    let run = ["backup", "run", location, "-o", "json"];
+    let run = ["backup", "run", location, "--unencrypted", "-o", "json"];
     let workload = Workload::start(&bank.cluster).await;
     workload.until_progress(500, "so that there is something to lose").await;
     workload.stop().await;
 
     let (_, told) = ask(DENIED, &[("AWS_ACCESS_KEY_ID", "stranger")], &run);
     assert!(told.contains("403 Forbidden") && told.contains("check the permissions"), "{told}");
-    let (_, told) = ask(GENERAL, &[], &["backup", "run", "s3://elsewhere/bank"]);
+    let (_, told) = ask(GENERAL, &[], &["backup", "run", "s3://elsewhere/bank", "--unencrypted"]);
     assert!(told.contains("s3://elsewhere/bank") && told.contains("->"), "{told}");
     let (_, told) = ask(USAGE, &[("AWS_ALLOW_HTTP", "false")], &run);
     assert!(told.contains("set AWS_ALLOW_HTTP=true"), "{told}");

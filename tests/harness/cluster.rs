@@ -124,12 +124,17 @@ impl Cluster {
     }
 
     /// Returns the environment variables for `jangbu` with these arguments: the endpoints of `nodes`, and a certificate
-    /// with the least privilege for the command, unless the arguments name credentials.
+    /// with the least privilege for the command, unless the arguments name credentials. A backup is unencrypted, unless
+    /// the arguments name a key.
     pub fn environment(&self, nodes: &[u64], arguments: &[&str]) -> Vec<(&'static str, String)> {
         let mut environment = Vec::new();
         let has_credentials = arguments.iter().any(|argument| ["--ca", "--token-file"].contains(argument));
         if !has_credentials && let Some(certs) = &self.certs {
             environment.extend(certs.environment(Principal::of_command(arguments)));
+        }
+
+        if arguments.contains(&"backup") && arguments.contains(&"run") && !arguments.contains(&"--key-file") {
+            environment.push(("JANGBU_BACKUP_UNENCRYPTED", "true".to_owned()));
         }
 
         let endpoints: Vec<&str> = nodes.iter().map(|id| self.node(*id).addresses.client.as_str()).collect();

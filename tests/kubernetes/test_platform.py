@@ -31,6 +31,7 @@ POD_SETTINGS = {
 BACKUP = {
     "enabled": True,
     "existingClaim": "backup",
+    "unencrypted": True,
     "serviceAccount": {"annotations": {"example.com/role": "backup"}},
     # The tests start the Jobs themselves, so the schedule is a day that rarely comes.
     "schedule": "0 0 29 2 *",

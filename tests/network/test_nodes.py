@@ -61,7 +61,7 @@ class Ports(Case):
 
 
 class Tokens(Case):
-    BACKUP = ["backup", "run", "backups", "--token-file", "backup.token", "-o", "json"]
+    BACKUP = ["backup", "run", "backups", "--unencrypted", "--token-file", "backup.token", "-o", "json"]
 
     def supply_token(self, name):
         self.world.jangbu("token", "create", name, "--role", "backup", "--ledgers", "all", "--out", name)

@@ -117,7 +117,7 @@ def test_a_failed_timer_raises_an_alert(site):
 
     site.services.run("mv /root/backup.key /etc/jangbu-backup")
     [read_log_and_rerun] = guide(BACKUP, "A timer has failed")
-    assert "backup.key" in site.services.run(read_log_and_rerun)
+    assert "JANGBU_BACKUP_KEY_FILE" in site.services.run(read_log_and_rerun)
     wait_for("the alert to resolve", lambda: not failed_units())
 
 

@@ -134,7 +134,7 @@ def test_the_books_are_rebooked_after_a_restore_of_the_ledger(market: Marketplac
     """Follows "After a restore" in docs/concepts/system-design.md."""
     alice = market.new_customer(15_00)
     backed_up = market.order(alice)
-    market.jangbu("backup", "run", "backup")
+    market.jangbu("backup", "run", "backup", "--unencrypted")
 
     # The restore will lose all of this. Alice's second order depends on a refund, and Bob's first on a top-up.
     market.deliver(backed_up)

@@ -154,8 +154,10 @@ backup:
   # A PersistentVolumeClaim, and the backup directory on that volume.
   existingClaim: ""
   directory: jangbu
-  # A Secret with the encryption key in `backup.key`. Without it, the backup isn't encrypted.
+  # A Secret with the encryption key in `backup.key`. It is required, unless `unencrypted` is true.
   keySecret: ""
+  # Stores the backup without encryption, so anyone who can read the location can read every reference and memo.
+  unencrypted: false
   # Annotations for the RELEASE-backup service account, to use cloud workload identity instead of `s3Secret`.
   serviceAccount: { annotations: {} }
   # The schedule of the RELEASE-full-backup CronJob. Set it to "" to disable the CronJob.

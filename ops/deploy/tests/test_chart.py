@@ -90,6 +90,8 @@ class Chart(unittest.TestCase):
             "clients.admin.roles={root}": "clients.admin.roles",
             "readReplicas.minReplicas=4": "readReplicas.minReplicas",
             "backup.enabled=true": "backup.existingClaim",
+            "backup.enabled=true,backup.s3=s3://a/b": "backup.unencrypted=true",
+            "backup.enabled=true,backup.s3=s3://a/b,backup.keySecret=k,backup.unencrypted=true": "can't be combined",
             "restore.enabled=true,restore.s3=s3://a/b,restore.existingClaim=c": "restore.s3",
             "publisher.enabled=true": "publisher.args",
             "backup.retention.keep=3": "backup.retention",
@@ -135,6 +137,7 @@ class Chart(unittest.TestCase):
 
     def test_another_name_replaces_that_of_the_release_everywhere(self):
         values = ["--set=fullnameOverride=ledger,maintenance.voters={1},backup.enabled=true,backup.existingClaim=c"]
+        values.append("--set=backup.keySecret=key")
         values += ["--set=readReplicas.enabled=true,console.enabled=true,publisher.enabled=true,publisher.args={exec}"]
         rendered = json.dumps(list(render(*values).values()))
         self.assertIn("data-ledger-1", rendered)
@@ -174,6 +177,7 @@ class Chart(unittest.TestCase):
             return pod_templates(render(*options))["books"]
 
         parts = "readReplicas.enabled=true,console.enabled=true,backup.enabled=true,backup.s3=s3://a/b"
+        parts += ",backup.keySecret=key"
         self.assertEqual(voter("--set", parts), voter())
         self.assertNotEqual(voter("--set", "settings.limits.reads_max=5"), voter())
 
@@ -359,7 +363,7 @@ class Subchart(unittest.TestCase):
 
 
 class Backup(unittest.TestCase):
-    ON_A_CLAIM = "--set=backup.enabled=true,backup.existingClaim=backups"
+    ON_A_CLAIM = "--set=backup.enabled=true,backup.existingClaim=backups,backup.unencrypted=true"
 
     @classmethod
     def setUpClass(cls):
@@ -369,6 +373,17 @@ class Backup(unittest.TestCase):
     def test_the_backup_has_only_the_backup_role(self):
         config = tomllib.loads(self.objects["ConfigMap", "books-controller"]["data"]["controller.toml"])
         self.assertEqual(config["clients"]["backup"], {"roles": ["backup"], "ledgers": "all"})
+
+    def test_a_backup_is_unencrypted_only_on_request(self):
+        variable = {"name": "JANGBU_BACKUP_UNENCRYPTED", "value": "true"}
+        unencrypted = pod_templates(render(self.ON_A_CLAIM))
+        for name in ("books-backup", "books-full-backup"):
+            self.assertIn(variable, unencrypted[name]["spec"]["containers"][0]["env"])
+            self.assertNotIn(variable, self.pods[name]["spec"]["containers"][0]["env"])
+
+    def test_a_key_from_another_source_replaces_the_secret(self):
+        key = set_json("backup.extraEnv", [{"name": "JANGBU_BACKUP_KEY_FILE", "value": "/vault/backup.key"}])
+        render("--set=backup.enabled=true,backup.s3=s3://a/b", key)
 
     def test_only_the_backup_has_its_service_account(self):
         users = {name for name, pod in self.pods.items() if pod["spec"].get("serviceAccountName") == "books-backup"}

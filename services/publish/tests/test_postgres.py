@@ -902,7 +902,7 @@ class Restores(Case):
 
     def back_up(self, name):
         """Makes a backup, and returns the cursor of its last event."""
-        self.books.jangbu("backup", "run", name)
+        self.books.jangbu("backup", "run", name, "--unencrypted")
         return self.last_cursor()
 
     def test_lost_events_stop_the_publisher_until_it_is_rewound_to_a_common_event(self):

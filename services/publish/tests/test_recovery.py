@@ -116,6 +116,7 @@ class Shop(unittest.TestCase):
 class Recovery(Shop):
     def setUp(self):
         self.open_shop(Publishing())
+        self.enterContext(mock.patch.dict(os.environ, JANGBU_BACKUP_KEY_FILE="backup.key"))  # the recipe's key
         self.rebooking = load(REBOOKING)
 
     def restore(self, location="backup"):

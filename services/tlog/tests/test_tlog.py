@@ -310,7 +310,7 @@ class Tampering(WithCluster):
     def test_a_tail_that_a_restore_lost_stops_the_writer_and_the_auditor(self):
         self.cluster.pay(250)
         backup = self.world.path / "backup"
-        self.cluster.jangbu("backup", "backup", "run", backup)
+        self.cluster.jangbu("backup", "backup", "run", backup, "--unencrypted")
         # One log ends with a full tile, the other with a partial one.
         logs = [Log(self.cluster, "full", "full-cosigned"), self.log]
         for log in logs:
@@ -347,7 +347,7 @@ class Tampering(WithCluster):
     def test_a_rewritten_history_does_not_pass_for_a_tail_that_a_restore_lost(self):
         self.cluster.pay(5)
         backup = self.world.path / "backup"
-        self.cluster.jangbu("backup", "backup", "run", backup)
+        self.cluster.jangbu("backup", "backup", "run", backup, "--unencrypted")
         self.cluster.pay(295)
         self.log.publish()
         self.cluster.restore(backup)
@@ -540,7 +540,7 @@ class Operations(WithCluster):
         checkpoint = self.world.path / "log/checkpoint"
         old_checkpoint = checkpoint.read_bytes()
         backup = self.world.path / "backup"
-        self.cluster.jangbu("backup", "backup", "run", backup)
+        self.cluster.jangbu("backup", "backup", "run", backup, "--unencrypted")
         self.cluster.pay(5)
         self.log.publish()
         self.cluster.restore(backup)
@@ -566,7 +566,7 @@ class Operations(WithCluster):
         self.cluster.pay()
         self.log.publish()
         backup = self.world.path / "backup"
-        self.cluster.jangbu("backup", "backup", "run", backup)
+        self.cluster.jangbu("backup", "backup", "run", backup, "--unencrypted")
         self.cluster.pay()
         self.log.run("audit")
         # The auditor's note is dated back by a day, instead of waiting for the delay.

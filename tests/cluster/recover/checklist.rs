@@ -313,7 +313,7 @@ impl Drill {
         }
         let [first, second] = NEW_NODES.map(|id| self.cluster.node(id).addresses.peer.clone());
         self.run_step(6, &[("10.0.2.6:7401", &first), ("10.0.3.6:7401", &second)]);
-        self.run_step(7, &[("s3://bank-backup/main", &self.backup)]);
+        self.run_step(7, &[("s3://bank-backup/main", &self.backup), ("--key-file backup.key", "--unencrypted")]);
         self.cluster.until_serving().await;
 
         let refused = self.cluster.client(survivor).create_transfers(&[payment(1)], STOP_LIMIT).await.unwrap_err();

@@ -190,7 +190,9 @@ impl Service {
         Service {
             name: "backup",
             program: Program::jangbu(nodes),
-            arguments: ["backup", "run", location, "--follow", "--output=json"].map(String::from).to_vec(),
+            arguments: ["backup", "run", location, "--unencrypted", "--follow", "--output=json"]
+                .map(String::from)
+                .to_vec(),
             ready_message: "following its log",
             log: logs.join("backup.log"),
             process: None,

@@ -76,7 +76,7 @@ pub struct Arguments {
     #[arg(long, value_name = "LOCATION")]
     pub from: Option<String>,
     /// With --from, a file containing the backup encryption key.
-    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
+    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE", hide_env_values = true)]
     pub key_file: Option<PathBuf>,
     /// With --from, export the state as of this log entry. Default: everything in the backup.
     #[arg(long, value_name = "INDEX", conflicts_with = "time", requires = "from")]

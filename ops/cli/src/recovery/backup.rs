@@ -42,16 +42,16 @@ use self::catalog::Catalog;
 pub enum Command {
     /// Take a full backup and archive the log. With --follow, keep archiving the log continuously.
     #[command(after_help = "Examples:
-  # take a full backup; files that are already stored aren't copied again
-  jangbu backup run /mnt/backup/bank
   # create a key; keep a copy elsewhere
-  openssl rand -hex 32 > k; chmod 600 k
+  (umask 077; openssl rand -hex 32 > k)
+  # take a full backup; files that are already stored aren't copied again
+  jangbu backup run /mnt/backup/bank --key-file k
   # take a full backup, then archive every later change within seconds
   jangbu backup run s3://bank-backup/main --key-file k --follow
 
 Reads from a follower if possible. Requires the backup or operator role for all ledgers.
 Exits with code 3 if objects from earlier full backups are missing, even though the new backup is stored.
-Each cluster needs its own backup location.
+Each cluster needs its own backup location. A new location needs --key-file or --unencrypted.
 For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT.")]
     Run(run::Arguments),
     /// List full backups, and how far the archived log extends past each one.
@@ -110,7 +110,7 @@ pub struct LocationArguments {
     #[arg(value_name = "LOCATION")]
     pub location: String,
     /// A file containing the backup encryption key (64 hexadecimal digits).
-    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
+    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE", hide_env_values = true)]
     pub key_file: Option<PathBuf>,
 }
 

@@ -75,7 +75,7 @@ pub struct Arguments {
     #[arg(long, group = "source")]
     pub no_backup: bool,
     /// A file containing the backup encryption key (64 hexadecimal digits).
-    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
+    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE", hide_env_values = true)]
     pub key_file: Option<PathBuf>,
     /// The data_dir of another stopped survivor, or a copy that was made after it was disabled. May be repeated.
     #[arg(long, value_name = "DIR")]

@@ -15,6 +15,9 @@ envFrom:
 {{- if .keySecret }}
 - { name: JANGBU_BACKUP_KEY_FILE, value: /etc/jangbu-backup/backup.key }
 {{- end }}
+{{- if .unencrypted }}
+- { name: JANGBU_BACKUP_UNENCRYPTED, value: "true" }
+{{- end }}
 {{- end }}
 
 {{- define "jangbu.backup.mounts" -}}

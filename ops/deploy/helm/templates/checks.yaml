@@ -17,11 +17,24 @@
 {{- if and $part.enabled (eq (empty $part.s3) (empty $part.existingClaim)) }}
 {{- fail (printf "set exactly one of %s.s3 and %s.existingClaim" $name $name) }}
 {{- end }}
-{{- range $key := list "s3" "s3Secret" "existingClaim" "keySecret" "time" }}
+{{- range $key := list "s3" "s3Secret" "existingClaim" "keySecret" "unencrypted" "time" }}
 {{- if and (get $part $key) (not $part.enabled) }}
 {{- fail (printf "%s.%s has no effect: set %s.enabled=true, or remove the value" $name $key $name) }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{- $hasBackupKey := not (empty .Values.backup.keySecret) }}
+{{- range .Values.backup.extraEnv }}
+{{- if eq .name "JANGBU_BACKUP_KEY_FILE" }}
+{{- $hasBackupKey = true }}
+{{- end }}
+{{- end }}
+{{- if and $hasBackupKey .Values.backup.unencrypted }}
+{{- fail "backup.unencrypted can't be combined with a key: remove that value, or backup.keySecret" }}
+{{- end }}
+{{- if and .Values.backup.enabled (not $hasBackupKey) (not .Values.backup.unencrypted) }}
+{{- fail "a new backup location needs backup.keySecret: see \"Back up\" in docs/operating/kubernetes.md. To continue an existing unencrypted location, or to create one, set backup.unencrypted=true" }}
 {{- end }}
 
 {{- $retention := .Values.backup.retention | default dict }}

@@ -126,7 +126,7 @@ impl Location {
         Err(match self.lost_marker().await? {
             Some(loss) => Failure::new(Kind::Unhealthy, loss).advise(LOST_MARKER_ADVICE),
             None => Failure::usage(format!("{}: no backups found", self.0.location))
-                .advise("create one: jangbu backup run LOCATION"),
+                .advise("create one: jangbu backup run LOCATION --key-file FILE"),
         })
     }
 

@@ -5,6 +5,7 @@
 //! 3. Archives the log after that; with --follow continuously, each segment within a few seconds.
 //!
 //! Invariants
+//! * A new location is encrypted, unless --unencrypted is specified. A key is never generated: it could be lost.
 //! * The archived log has no gap as long as the node still has the next entries; otherwise that is reported, and the
 //!   log continues after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
@@ -80,6 +81,9 @@ const TOKEN_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub struct Arguments {
     #[command(flatten)]
     pub location: LocationArguments,
+    /// Create a new location without a key. Anyone who can read the location can then read every reference and memo.
+    #[arg(long, env = "JANGBU_BACKUP_UNENCRYPTED")]
+    pub unencrypted: bool,
     /// Keep archiving the log until interrupted (Ctrl-C or SIGTERM).
     #[arg(long)]
     pub follow: bool,
@@ -140,6 +144,10 @@ impl Arguments {
     /// Makes a full backup, and archives the log to its end. With `--follow`, it archives until a signal arrives, and
     /// retries after temporary failures.
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+        if self.unencrypted && self.location.key_file.is_some() {
+            return Err(Failure::usage("--unencrypted can't be combined with a key")
+                .advise("remove --unencrypted or JANGBU_BACKUP_UNENCRYPTED, or --key-file or JANGBU_BACKUP_KEY_FILE"));
+        }
         let mut token_wait = TokenWait::new(global, self.follow);
         loop {
             // `back_up` itself waits only while it follows the log. A start or a full backup begins again.
@@ -159,6 +167,7 @@ impl Arguments {
         let location = self.location.location()?;
         let mut source = SnapshotSource::choose(global, previous_source_node(&location).await?).await?;
         let lost_marker = location.lost_marker().await?;
+        self.check_new_location(&location).await?;
         let repository = location.claim(&source.status.cluster_id).await?;
         interruption::progress(format!(
             "data already stored in {} is kept and won't be copied again",
@@ -262,6 +271,22 @@ impl Arguments {
         report.restorable_to = archiver.archived_to();
         output::show(global.output, &report, text_of)?;
         if self.follow || losses.is_empty() { Ok(()) } else { Err(objects_vanished(&repository)) }
+    }
+
+    /// Fails if the location is new, and neither a key nor `--unencrypted` was specified.
+    async fn check_new_location(&self, location: &Location) -> Result<(), Failure> {
+        if self.unencrypted || self.location.key_file.is_some() {
+            return Ok(());
+        }
+        if location.lost_marker().await?.is_some() || location.open().await?.is_some() {
+            return Ok(());
+        }
+        let why = format!("{} is a new backup location, so it needs an encryption key", self.location.location);
+        Err(Failure::usage(why).advise(
+            "create a key with `(umask 077; openssl rand -hex 32 > backup.key)`, and specify it with --key-file. Keep \
+             a copy away from the backup, which can't be restored without it. To store the backup in plain text \
+             instead, specify --unencrypted",
+        ))
     }
 
     /// Makes a full backup. The log continues from it, unless the archived log already reaches further.
