@@ -161,6 +161,11 @@ pub fn check() -> Result<(), Failure> {
     }
 }
 
+/// Returns whether a signal has arrived, even if the runtime hasn't reported it to [`signalled`] yet.
+pub fn has_caught_signal() -> bool {
+    CAUGHT.load(Ordering::SeqCst) != 0
+}
+
 /// While this exists, a signal doesn't drop the command's future: the command has to notice the signal and end.
 pub struct Shutdown(());
 

@@ -3,7 +3,8 @@
 //! Invariants
 //! * The input is an unlinked file that is complete before the command starts. With a pipe, a publisher that is killed
 //!   would leave the command a truncated line.
-//! * Only exit code 0 acknowledges a batch.
+//! * Only exit code 0 acknowledges a batch, and not after a stop signal. The command may have received that signal too,
+//!   and kcat then exits with code 0 without delivering its input.
 //! * The command doesn't outlive the publisher. The processes that it starts may.
 
 use std::{
@@ -16,13 +17,20 @@ use std::{
     time::Duration,
 };
 
-use jangbu_program::Failure;
-use tokio::{process::Command, time::timeout};
+use jangbu_program::{Failure, interruption};
+use tokio::{
+    process::Command,
+    time::{sleep, timeout},
+};
 
 use crate::{
     position::{CursorFile, Position, Stored},
     sink::{Message, Sent, Sink, SinkError},
 };
+
+/// How long the publisher waits for a stop signal before it trusts exit code 0. A supervisor signals the processes of a
+/// service one by one, so the command can exit before the publisher's own signal is sent.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) struct Exec {
     /// The binary, then its arguments.
@@ -66,7 +74,13 @@ impl Sink for Exec {
 
         let ended = timeout(self.time_limit, child.wait()).await;
         let cause = match ended {
-            Ok(Ok(status)) if status.success() => return Ok(Sent::Acknowledged),
+            Ok(Ok(status)) if status.success() => {
+                sleep(SIGNAL_DELAY_MAX).await;
+                if !interruption::has_caught_signal() {
+                    return Ok(Sent::Acknowledged);
+                }
+                "exit code 0 is ignored after a stop signal".to_owned()
+            }
             Ok(Ok(status)) => status.to_string(),
             Ok(Err(error)) => error.to_string(),
             Err(_) => {

@@ -16,7 +16,8 @@
 //! * `previous` depends on the events and on `--from`, not on pages, batches or restarts: publishers with the same
 //!   `--from` agree.
 //! * A batch ends inside a linked chain only if the chain doesn't fit in one batch of the sink, or in one page.
-//! * A signal ends only waits: the batch in flight is finished, so that an orderly restart repeats nothing.
+//! * A signal ends only waits: the batch in flight is finished, so that an orderly restart repeats nothing. The
+//!   exception is a command's batch, which is sent again (`exec.rs`).
 //! * At most one page is in memory.
 
 use std::{
