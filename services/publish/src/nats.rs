@@ -1,17 +1,17 @@
 //! Stores each event as one message of a NATS JetStream stream. The headers of the last message are the position.
 //!
-//! A batch is pipelined, and the server stores a message only under two conditions:
-//! * `Nats-Expected-Last-Sequence`: the stream ends where this publisher believes. So of two publishers, one stores the
-//!   event.
-//! * `Nats-Expected-Last-Msg-Id`, after the first of a batch: the last message is the one sent before it. The sequence
-//!   alone would also match if another client's message had taken that one's place.
+//! Each message has the header `Nats-Expected-Last-Sequence`, so the server stores it only at the sequence number that
+//! this publisher expects. Of two publishers, only one stores an event, and a retry stores nothing twice.
 //!
-//! `Nats-Msg-Id` is random for each attempt, and serves only the second condition. If it named the event, the server
-//! would acknowledge without storing an event that is sent again after a purge or a rewind.
+//! The first message of a batch is sent alone, and the rest are pipelined once it is stored. Otherwise, if an unrelated
+//! message had taken the first one's sequence number, the second would be stored after it, and an event would be lost.
 //!
 //! Invariants
-//! * What the server stores of a batch is a first part of it, directly after the message that `load` or the last batch
-//!   ended with.
+//! * A publisher pipelines only after its own message, and every other publisher continues from the stream's last
+//!   message. So all publishers assign the same event to a sequence number, even if their batches interleave.
+//! * No message has `Nats-Expected-Last-Msg-Id`. Each replica checks that header against a value that isn't updated
+//!   while the replica catches up, so a restarted replica would reject messages that the others store.
+//! * No message has `Nats-Msg-Id`. The server would drop an event that is sent again after a purge or a rewind.
 
 use std::{fmt::Display, future::ready, path::Path};
 
@@ -183,24 +183,30 @@ impl Nats {
         }
     }
 
-    /// Publishes all messages of a batch, each on condition that it follows its predecessor. Then awaits their
-    /// acknowledgements.
+    /// Publishes the first message of a batch, and then the rest if that message was stored.
     async fn write_batch(&mut self, connection: &Context, batch: &[Message]) -> Result<Sent, SinkError> {
-        let attempt = rand::random::<u64>();
-        let id = |sequence: u64| format!("{attempt:016x}-{sequence}");
-        let mut acknowledgements = Vec::with_capacity(batch.len());
-        for (last_sequence, message) in (self.last_sequence..).zip(batch) {
-            let mut publish = PublishMessage::build()
+        let (first, rest) = batch.split_at(1);
+        if self.write_after(connection, self.last_sequence, first).await? == Sent::Overtaken {
+            return Ok(Sent::Overtaken);
+        }
+        if self.write_after(connection, self.last_sequence + 1, rest).await? == Sent::Overtaken {
+            return Ok(Sent::Overtaken);
+        }
+        // The sequence number advances only now, because a retry begins with the first message again.
+        self.last_sequence += batch.len() as u64;
+        Ok(Sent::Acknowledged)
+    }
+
+    /// Publishes messages at the sequence numbers that follow `sequence`. Then awaits their acknowledgements.
+    async fn write_after(&self, connection: &Context, sequence: u64, messages: &[Message]) -> Result<Sent, SinkError> {
+        let mut acknowledgements = Vec::with_capacity(messages.len());
+        for (last_sequence, message) in (sequence..).zip(messages) {
+            let publish = PublishMessage::build()
                 .payload(message.json.clone())
                 .header(CURSOR_HEADER, message.cursor.to_string())
                 .header(LEDGER_HEADER, self.ledger.to_string())
-                .message_id(id(last_sequence + 1))
                 .expected_stream(&self.stream)
                 .expected_last_sequence(last_sequence);
-            let is_first = last_sequence == self.last_sequence;
-            if !is_first {
-                publish = publish.expected_last_message_id(id(last_sequence));
-            }
             let sent = connection.send_publish(self.subject.clone(), publish).await;
             acknowledgements.push(sent.map_err(|error| self.failed(error))?);
         }
@@ -208,12 +214,11 @@ impl Nats {
         for acknowledgement in acknowledgements {
             if let Err(error) = acknowledgement.await {
                 return match error.kind() {
-                    PublishErrorKind::WrongLastSequence | PublishErrorKind::WrongLastMessageId => Ok(Sent::Overtaken),
+                    PublishErrorKind::WrongLastSequence => Ok(Sent::Overtaken),
                     _ => Err(self.failed(error)),
                 };
             }
         }
-        self.last_sequence += batch.len() as u64;
         Ok(Sent::Acknowledged)
     }
 
