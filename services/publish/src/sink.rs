@@ -58,6 +58,10 @@ impl From<Failure> for SinkError {
 /// One event as it is sent.
 pub(crate) struct Message {
     pub(crate) cursor: Cursor,
+    /// The cursor of the message before this one.
+    pub(crate) previous: Cursor,
+    /// The publisher's `--ledger`, or 0 for all ledgers.
+    pub(crate) ledger_filter: u32,
     /// Whether the next message belongs to the same linked chain.
     pub(crate) continues: bool,
     /// The message as one line of JSON, without a line feed.
@@ -69,7 +73,6 @@ struct MessageView {
     #[serde(flatten)]
     event: ChangeEventView,
     previous: String,
-    /// The publisher's `--ledger`, or 0 for all ledgers.
     ledger_filter: u32,
 }
 
@@ -87,7 +90,13 @@ impl Message {
             let view =
                 MessageView { event: event_names::view(event, charts), previous: previous.to_string(), ledger_filter };
             let json = serde_json::to_vec(&view).expect("a view has only strings as keys");
-            messages.push(Message { cursor: event.cursor(), continues: event.continues, json: json.into() });
+            messages.push(Message {
+                cursor: event.cursor(),
+                previous,
+                ledger_filter,
+                continues: event.continues,
+                json: json.into(),
+            });
             previous = event.cursor();
         }
         messages

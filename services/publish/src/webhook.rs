@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use crate::{
     position::{CursorFile, Position, Stored},
     sink::{Message, Sent, Sink, SinkError},
+    source::ALL_LEDGERS,
 };
 
 /// The length of the shortest secret that the specification allows.
@@ -79,8 +80,7 @@ impl Webhook {
         body.extend(messages.join(&b','));
         body.extend_from_slice(BODY_END);
 
-        // The id is the same for the same events, in each attempt and from each publisher.
-        let id = format!("msg_{}_{}_{}", batch[0].cursor, batch[batch.len() - 1].cursor, batch.len());
+        let id = webhook_id(batch);
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let signatures: Vec<String> =
             self.keys.iter().map(|key| signature(&key.current(), &id, timestamp, &body)).collect();
@@ -144,6 +144,19 @@ impl Sink for Webhook {
     fn save(&self, position: Position) -> Result<(), Failure> {
         self.file.save(position)
     }
+}
+
+/// Returns the id of a batch, which a receiver may use as an idempotency key. The id is the same for the same messages,
+/// in each attempt and from each publisher.
+fn webhook_id(batch: &[Message]) -> String {
+    let first = &batch[0];
+    let last = &batch[batch.len() - 1];
+    let id = format!("msg_{}_{}_{}", first.cursor, last.cursor, batch.len());
+    if first.ledger_filter == ALL_LEDGERS {
+        return id;
+    }
+    // With a filter, the event doesn't determine `previous`: `--from` can be the cursor of another ledger's event.
+    format!("{id}_ledger_{}_after_{}", first.ledger_filter, first.previous)
 }
 
 /// Returns the pause that a response asks for, in seconds or as a date, up to [`RETRY_AFTER_MAX`].
