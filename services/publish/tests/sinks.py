@@ -8,6 +8,7 @@ import os
 import re
 import socket
 import sqlite3
+import urllib.request
 from base64 import b64encode
 
 from documents import read_guide
@@ -165,3 +166,41 @@ class Nats:
     def messages(self):
         read, count = self.reader(), self.count()
         return [json.loads(body) for done in range(0, count, 1000) for body in read(min(1000, count - done))]
+
+
+class ReplicatedNats(Nats):
+    """Three nats-servers, each with a replica of the stream EVENTS. Requests go to the first server."""
+
+    def __init__(self, world):
+        ports, route_ports, self.monitor_ports = ([free_port() for _ in range(3)] for _ in range(3))
+        routes = ",".join(f"nats://127.0.0.1:{port}" for port in route_ports)
+        self.port = ports[0]
+        self.url = ",".join(f"nats://127.0.0.1:{port}" for port in ports)
+        self.servers = []
+        for index, port in enumerate(ports):
+            listen = ["-a", "127.0.0.1", "-p", port, "-m", self.monitor_ports[index]]
+            cluster = ["--cluster_name", "test", "--cluster", f"nats://127.0.0.1:{route_ports[index]}"]
+            options = ["-n", index, "-sd", f"nats-{port}", "--routes", routes]
+            self.servers.append(world.spawn("nats-server", "-js", *listen, *cluster, *options))
+
+        def create_stream():
+            config = dict(name="EVENTS", subjects=["jangbu"], storage="file", num_replicas=3)
+            return "error" not in json.loads(next(self.request("STREAM.CREATE.EVENTS", config)))
+
+        # A request that is sent before the election gets no reply.
+        wait_for("the election", lambda: self.report(0).get("meta_cluster", {}).get("leader"))
+        wait_for("the stream", create_stream)
+
+    def report(self, index):
+        """Returns what a server reports about its own state."""
+        port = self.monitor_ports[index]
+        wait_for("nats-server", lambda: is_listening(port))
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/jsz", timeout=PATIENCE_S) as response:
+            return json.load(response)
+
+    def replica_count(self, index):
+        """Returns the number of messages in one server's replica."""
+        return self.report(index)["messages"]
+
+    def leader(self):
+        return int(wait_for("the stream's leader", lambda: self.call("STREAM.INFO.EVENTS")["cluster"].get("leader")))
