@@ -9,14 +9,16 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_client::Client;
 use jangbu_formats::import::{
     amount::{Notation, Scale},
     csv, date,
-    extract::{Extract, Origin},
+    extract::{Draft, Extract, Ids, NewIds, Origin},
 };
+use jangbu_ledger::{EVENTS_MAX, TransferId};
 use jangbu_program::{failure::Failure, interruption, progress, time_zone::TimeZone};
 
-use crate::declarations;
+use crate::{declarations, target::Target};
 
 /// How to read a CSV file.
 #[derive(Clone, Debug, Default, Args)]
@@ -29,12 +31,11 @@ pub struct ReadingOptions {
     /// by its name.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = field)]
     set: Vec<(String, String)>,
-    /// Derive ids from this column if the file has no ids. Can be repeated. Identical rows in one file get different
-    /// ids. Changing the text changes the id, so import files exactly as the bank provided them.
+    /// Derive ids from the values in this column if the file has no ids. Can be repeated. Identical rows in one file
+    /// get different ids. Specify the same columns for all files from one source.
     #[arg(long, value_name = "COLUMN")]
     id_from: Vec<String>,
-    /// Accept any text as an id by hashing it. Lower-case UUIDs and decimal numbers without leading zeros are used
-    /// unchanged.
+    /// Accept any text as an id by hashing it. UUIDs and decimal numbers without leading zeros are used unchanged.
     #[arg(long)]
     text_ids: bool,
     /// How 1234.56 appears in the file, such as 1,234.56 or 1.234,56. By default, only the forms 1234.56 and 1234 are
@@ -58,7 +59,7 @@ pub struct ReadingOptions {
     /// A value in the direction column that marks rows moving money in the opposite direction. Can be repeated.
     #[arg(long, value_name = "COLUMN=VALUE", value_parser = pair, requires = "forward_if")]
     reverse_if: Vec<(String, String)>,
-    /// The order of year, month and day in dates: ymd, dmy or mdy.
+    /// The order of year, month and day in dates, including those in --id-from columns: ymd, dmy or mdy.
     #[arg(long, value_name = "ORDER", default_value = "ymd")]
     date_order: date::Order,
     /// The IANA time zone for dates and times that have no UTC offset, such as Europe/Berlin. Default: the declared
@@ -131,20 +132,43 @@ fn field(text: &str) -> Result<(String, String), String> {
 }
 
 /// Reads CSV files, and checks the scale. Blocks on the disk.
-pub fn read_files(
-    transfers: &Path,
-    accounts: Option<&Path>,
-    reading: &csv::CsvOptions,
-    is_whole_history: bool,
-) -> Result<Extract, Failure> {
+pub fn read_files(transfers: &Path, accounts: Option<&Path>, reading: &csv::CsvOptions) -> Result<Draft, Failure> {
     let open = |path: &Path| File::open(path).map_err(|error| Failure::unreadable(path, &error));
     let transfers = open(transfers)?;
     let accounts = accounts.map(open).transpose()?;
     let bar = progress::bytes("reading", transfers.metadata()?.len());
-    let extract = Extract::read(bar.wrap_read(transfers), accounts, reading, Origin::File, is_whole_history);
+    let draft = Draft::read(bar.wrap_read(transfers), accounts, reading, Origin::File);
     bar.finish_and_clear();
     interruption::check()?;
-    let extract = extract?;
-    declarations::check_scale(reading, &extract.source_ledgers)?;
-    Ok(extract)
+    let draft = draft?;
+    declarations::check_scale(reading, &draft.unfinished().source_ledgers)?;
+    Ok(draft)
+}
+
+/// Reads the files of a migration, which hold the whole history. Blocks on the disk and on a quorum.
+pub async fn read_history(
+    transfers: &Path,
+    accounts: &Path,
+    reading: &csv::CsvOptions,
+    client: Option<&Client>,
+) -> Result<Extract, Failure> {
+    let draft = read_files(transfers, Some(accounts), reading)?;
+    let existing = existing_ids(&draft, client).await?;
+    // A migrated application hashes its keys as they are spelled.
+    let is_hashed = reading.text_ids || !reading.id_from.is_empty();
+    draft.finish(&existing, if is_hashed { NewIds::BySpelling } else { NewIds::ByValue }, true)
+}
+
+/// Returns the draft's candidate ids that the cluster has. Blocks on a quorum, if there are any candidates.
+pub async fn existing_ids(draft: &Draft, client: Option<&Client>) -> Result<Ids, Failure> {
+    let Some(client) = client else { return Ok(Ids::default()) };
+    let candidates = draft.candidates();
+    let accounts = Target { client }.accounts(candidates.accounts.into_iter()).await?;
+    let mut existing = Ids { accounts: accounts.into_keys().collect(), ..Ids::default() };
+    let transfer_ids: Vec<TransferId> = candidates.transfers.into_iter().collect();
+    for ids in transfer_ids.chunks(EVENTS_MAX) {
+        let transfers = client.lookup_transfers(ids).await?.value;
+        existing.transfers.extend(transfers.iter().map(|transfer| transfer.id));
+    }
+    Ok(existing)
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!     formats/src/import   CSV to an extract: the rows, and what is wrong with them
 //!     plan                 which rows are new, and in which order the ledger accepts them
+//!     repeats              finds new rows that the ledger already has under other ids
 //!     dry_run              tries rows with the ledger's rules, on a copy of their accounts
 //!     controls             whether the credential may create the control transfers among the rows
 //!     run                  creates what is planned, through failovers
@@ -18,6 +19,7 @@
 pub mod controls;
 pub mod dry_run;
 pub mod plan;
+mod repeats;
 pub mod report;
 pub mod run;
 
@@ -29,13 +31,13 @@ use std::{
 use clap::Args;
 use jangbu_client::Client;
 use jangbu_cluster::connection::GlobalOptions;
-use jangbu_formats::import::extract::Extract;
+use jangbu_formats::import::extract::{Draft, Extract, NewIds};
 use jangbu_program::{charts, failure::Failure, output, progress, text};
 use jangbu_proto::chart::Charts;
 
 use self::{plan::Plan, report::Report};
 use crate::{
-    csv_files::{ReadingOptions, read_files},
+    csv_files::{ReadingOptions, existing_ids, read_files},
     declarations,
     target::{RETRY_TIMEOUT, Target},
 };
@@ -52,7 +54,9 @@ Transfer CSV columns:     id debit_account_id credit_account_id amount ledger co
 Account CSV columns:      id ledger code
   optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
 Files must be UTF-8, with cells separated by commas, semicolons, tabs or |. Amounts are minor units, such as cents,
-unless you specify --in-currency.
+unless you specify --in-currency. A negative amount is written as -5.00, 5.00- or (5.00). Dates are written as
+2025-12-01, 2025. 12. 1. or 1 Dec 2025, or with --date-order as 01.12.2025 or 12/1/2025. A time such as 14:15 or
+2:15 PM may follow.
 
 A bank statement has no ids and covers a single account. This statement is for account 41, whose
 payments come from and go to account 9000:
@@ -73,7 +77,8 @@ If amounts have decimals, and the ledger is declared with its time zone:
     --set ledger=eur --in-currency
 
 Every row is first checked against the ledger's rules. Nothing is created if any row is invalid (exit code 2),
-doesn't match its recorded balance (3) or would be refused (7). If an end balance differs, the exit code is 3.
+doesn't match the recorded balances (3), would be refused or appears to be booked under another id (7). If an end
+balance differs, the exit code is 3.
 You can safely rerun an interrupted import: existing records are skipped.")]
 pub struct Arguments {
     /// The CSV file of transfers.
@@ -87,7 +92,8 @@ pub struct Arguments {
     /// A file of accounts to create first.
     #[arg(long, value_name = "FILE")]
     pub accounts: Option<PathBuf>,
-    /// Timestamp each row with its import time. Required if the cluster has records that are newer than the rows.
+    /// Timestamp each row with its import time. Required if the cluster has records or expired holds that are newer
+    /// than the rows.
     #[arg(long)]
     pub reset_timestamps: bool,
     /// Events per request, 1 to 8189.
@@ -140,20 +146,42 @@ impl Arguments {
     }
 
     /// Reads the files, with the cluster's declarations if they are needed. Blocks on the disk and on a quorum.
-    async fn extract(&self, global: &GlobalOptions) -> Result<Extract, Failure> {
+    async fn draft(&self, global: &GlobalOptions) -> Result<Draft, Failure> {
         let mut reading = self.reading.reading()?;
         let accounts = self.accounts.as_deref();
         // Invalid rows are reported without waiting for the cluster, unless a declared time zone may make them valid.
         if !declarations::are_required(&reading) {
-            let extract = read_files(&self.file, accounts, &reading, false)?;
+            let draft = read_files(&self.file, accounts, &reading)?;
             let can_read_again = self.file.is_file() && accounts.is_none_or(Path::is_file);
-            if !extract.is_missing_time_zone() || !can_read_again {
-                return Ok(extract);
+            if !draft.unfinished().is_missing_time_zone() || !can_read_again {
+                return Ok(draft);
             }
         }
         let charts = if global.has_cluster()? { charts::read(&self.client(global)?).await? } else { Charts::default() };
         declarations::apply(&charts, &mut reading)?;
-        read_files(&self.file, accounts, &reading, false)
+        read_files(&self.file, accounts, &reading)
+    }
+
+    /// Reads the files, and gives each row the id that it already has in the cluster, if any. Blocks on the disk and on
+    /// a quorum.
+    async fn extract(&self, global: &GlobalOptions) -> Result<Extract, Failure> {
+        let draft = self.draft(global).await?;
+        // An invalid row stops an import, so the ids of the other rows don't matter.
+        let is_stopped = self.stops_at_invalid_rows(draft.unfinished());
+        let client = if is_stopped { None } else { self.client_unless_offline(global)? };
+        let existing = existing_ids(&draft, client.as_ref()).await?;
+        draft.finish(&existing, NewIds::ByValue, false)
+    }
+
+    /// Returns whether the command ends without a plan. A dry run continues despite invalid rows, so that it reports
+    /// all problems at once.
+    fn stops_at_invalid_rows(&self, extract: &Extract) -> bool {
+        !extract.problems.is_empty() && (!self.dry_run || extract.is_empty())
+    }
+
+    /// Returns a client, or `None` for a dry run without a cluster.
+    fn client_unless_offline(&self, global: &GlobalOptions) -> Result<Option<Client>, Failure> {
+        if self.dry_run && !global.has_cluster()? { Ok(None) } else { self.client(global).map(Some) }
     }
 
     /// Plans the import of CSV files. Unless this is a dry run or the plan has problems, creates the rows and compares
@@ -161,15 +189,18 @@ impl Arguments {
     pub async fn report_of(&self, global: &GlobalOptions) -> Result<Report, Failure> {
         let extract = self.extract(global).await?;
         let mut report = Report::of(&extract, self.file.display().to_string(), self.dry_run);
-        // A dry run continues despite invalid rows, so that it reports all problems at once.
-        if !extract.problems.is_empty() && (!self.dry_run || extract.is_empty()) {
+        if self.stops_at_invalid_rows(&extract) {
             return Ok(report);
         }
 
-        let client = if self.dry_run && !global.has_cluster()? { None } else { Some(self.client(global)?) };
+        let client = self.client_unless_offline(global)?;
         let target = client.as_ref().map(|client| Target { client });
         let spinner = progress::spinner("validating rows");
         let mut plan = Plan::of(&extract, target).await?;
+        if let Some(target) = target {
+            let repeated = repeats::find(&extract, &plan, target).await?;
+            plan.problems.extend(repeated);
+        }
         if !self.reset_timestamps {
             report.dates_failure = plan.keep_dates(&extract, target).await.err();
         }
@@ -177,6 +208,7 @@ impl Arguments {
         spinner.finish_and_clear();
         plan.check_chains(self.batch as usize)?;
         report.add_plan(&extract, &plan);
+        report.check_first_rows(&extract, &plan)?;
 
         let Some(target) = target else {
             report.warnings.push("no cluster specified: the rows were validated against an empty cluster".into());
@@ -191,9 +223,8 @@ impl Arguments {
 
         // A wrong closing balance shows that a row of a statement is missing, or was mistaken for an existing transfer.
         // The check comes first, because an import can't be undone.
-        let is_closing_right = extract.closing_balances.iter().all(|(id, balance)| plan.balance(*id) == Some(*balance));
         let is_sound = report.problems.is_empty() && report.dates_failure.is_none();
-        if !self.dry_run && is_sound && (is_closing_right || plan.transfers.is_empty()) {
+        if !self.dry_run && is_sound && (plan.reaches_closing_balances(&extract) || plan.transfers.is_empty()) {
             let loaded = run::run(&extract, &plan, target, self.batch as usize).await?;
             report.compare_as_of(&extract, target, loaded.newest).await?;
             report.loaded = Some(loaded);

@@ -8,9 +8,6 @@
 //! Ids are numbers from 1 to 2^128 - 2, in decimal, or UUIDs. Amounts are described in `amount.rs`, and timestamps in
 //! `date.rs`. Flags are names joined by `|`, or a number. A balance is credits less debits.
 //!
-//! The separator is a comma, a semicolon, a tab or `|`: whichever splits the header into the required columns. It is
-//! never guessed from a row, whose text a payer may have chosen.
-//!
 //! [`CsvOptions`] also finds transfers in other columns. A bank's statement of one account has amounts in both
 //! directions. A *reverse* row moves money from its credit account to its debit account, and is marked in one of these
 //! ways:
@@ -20,24 +17,24 @@
 //!
 //! Invariants
 //! * What can be read in two ways is refused: an amount, a date, a direction, two columns of one name.
-//! * No row is lost in a quoted cell: see `csv/records.rs`.
+//!
+//! Not here: separators, quotes and encodings (`lib/program/src/table.rs`).
 
 mod columns;
-mod records;
+pub(super) mod ids;
 pub(super) mod row;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{self, Read},
+    io::Read,
 };
 
-use jangbu_program::time_zone::TimeZone;
-
-use self::{
-    columns::Columns,
-    records::{Cells, RECORD_BYTES_MAX, Records},
-    row::Row,
+use jangbu_program::{
+    table::{self, Defect, Layout, OpenError},
+    time_zone::TimeZone,
 };
+
+use self::{columns::Columns, row::Row};
 pub use super::origin::Origin;
 use super::{
     amount::{Notation, Scale},
@@ -62,7 +59,7 @@ pub struct CsvOptions {
     pub scale: Scale,
     /// Whether a quoted cell may span lines.
     pub multiline: bool,
-    /// Whether an id is hashed unless it is a decimal number without zeros in front, or a UUID in lower case.
+    /// Whether an id is hashed unless it is a decimal number without zeros in front, or a UUID.
     pub text_ids: bool,
     pub date_order: date::Order,
     /// The time zone of the timestamps that have no offset from UTC.
@@ -123,7 +120,7 @@ impl CsvOptions {
 
     /// Returns the options for the table of transfers, with `id_from` in a canonical order.
     pub(super) fn for_transfers(&self) -> CsvOptions {
-        // Ids must not depend on the order or the case in which columns are named, nor on how often.
+        // Spelling ids must not depend on the order or the case in which columns are named, nor on how often.
         let mut transfers = self.clone();
         transfers.id_from.sort_by_key(|name| name.trim().to_lowercase());
         transfers.id_from.dedup_by_key(|name| name.trim().to_lowercase());
@@ -235,145 +232,57 @@ pub(super) struct Summary {
     pub(super) unused_columns: Vec<String>,
 }
 
-/// What the first record of a table says about its rows.
-struct Header {
-    separator: u8,
-    columns: Columns,
-}
-
 impl Table<'_> {
     /// Reads `source` once, and calls `visit` with each row. An error of `visit` becomes that row's problem in the
-    /// summary, and reading continues.
+    /// summary, and reading continues. If the header is refused, that is the only problem, and no row is read.
     pub(super) fn each_row(
         self,
-        mut source: impl Read,
-        visit: impl FnMut(&Row) -> Result<(), String>,
-    ) -> Result<Summary, Failure> {
-        // The beginning is kept in memory, because the header is tried with each separator, and a pipe can't be reread.
-        let mut head = Vec::new();
-        let read = source.by_ref().take(RECORD_BYTES_MAX as u64).read_to_end(&mut head);
-        let byte_order_mark = "\u{feff}".as_bytes();
-        let head = head.strip_prefix(byte_order_mark).unwrap_or(&head);
-        read.map_err(|error| self.unreadable(&error, head))?;
-
-        self.read_rows(head, source, visit).map_err(|error| self.unreadable(&error, head))
-    }
-
-    /// Returns the failure for a read error. If the table isn't UTF-8, the advice guesses its encoding from `head`, the
-    /// table's first bytes.
-    fn unreadable(self, error: &io::Error, head: &[u8]) -> Failure {
-        let failure = Failure::usage(format!("failed to read the {}s: {error}", self.record.name()));
-        if error.kind() != io::ErrorKind::InvalidData {
-            return failure;
-        }
-        // CSV doesn't name its encoding, so only UTF-8 is read, which no other encoding is mistaken for.
-        let is_utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
-        let advice = if is_utf16 {
-            "convert the file first: iconv -f utf-16 -t utf-8 OLD.csv > NEW.csv"
-        } else {
-            "convert the file first: iconv -f cp949 -t utf-8 OLD.csv > NEW.csv (cp949 is for Korean; use windows-1252 \
-             for Western European languages)"
-        };
-        failure.advise(advice)
-    }
-
-    /// Reads the table whose bytes are `head` followed by `rest`, and collects the problems of its rows. If the header
-    /// is refused, that is the only problem, and no row is read.
-    fn read_rows(
-        self,
-        head: &[u8],
-        rest: impl Read,
+        source: impl Read,
         mut visit: impl FnMut(&Row) -> Result<(), String>,
-    ) -> io::Result<Summary> {
-        let Header { separator, columns } = match self.header(head)? {
-            Ok(header) => header,
-            Err(problem) => {
-                let header_problem = Some(problem.clone());
-                return Ok(Summary { problems: vec![problem], header_problem, ..Summary::default() });
-            }
+    ) -> Result<Summary, Failure> {
+        let name = format!("the {}s", self.record.name());
+        let (mut rows, columns) = match table::Table::open(source, self.layout(), |cells| self.columns(cells)) {
+            Ok(opened) => opened,
+            Err(OpenError::Header { line, reason }) => return Ok(self.refused_header(line, reason)),
+            Err(error @ OpenError::Empty) => return Ok(self.refused_header(1, error.to_string())),
+            Err(error) => return Err(error.into_failure(&name)),
         };
-        let mut records = self.records(head.chain(rest), separator);
-        let mut cells = Cells::default();
-        if !self.reading.no_header {
-            // Skip the header.
-            records.read(&mut cells)?;
-        }
 
         let mut problems = Vec::new();
-        while records.read(&mut cells)? {
-            let row = Row { cells: &cells, columns: &columns, table: self };
-            if let Err(reason) = self.visit_row(&row, &mut visit) {
+        while let Some(cells) = rows.next_row().map_err(|error| OpenError::from(error).into_failure(&name))? {
+            if self.origin == Origin::File && matches!(cells.defect(), Some(Defect::NotUtf8 { .. })) {
+                return Err(table::encoding_failure(&name, cells.line(), false));
+            }
+            let row = Row { cells, columns: &columns, table: self };
+            if let Err(reason) = row.check_cells().and_then(|()| visit(&row)) {
                 problems.push(Problem::invalid(self.record, row.line(), row.key(), reason));
             }
         }
         Ok(Summary { problems, header_problem: None, fields: columns.present, unused_columns: columns.unused })
     }
 
-    /// Calls `visit` if the row is well-formed CSV with one cell for each column. Skips a file's row of empty cells.
-    fn visit_row(self, row: &Row, visit: &mut impl FnMut(&Row) -> Result<(), String>) -> Result<(), String> {
-        if let Some(defect) = &row.cells.defect {
-            return Err(defect.clone());
-        }
-        if let Some(defect) = row.encoding_defect() {
-            return Err(defect);
-        }
-        // Spreadsheets leave blank rows at the end.
-        if self.origin == Origin::File && row.cells.is_blank() {
-            return Ok(());
-        }
-        if row.cells.count() != row.columns.count {
-            return Err(format!(
-                "{} cells, but {} columns; a cell that contains the separator must be quoted: \"12,500\"",
-                row.cells.count(),
-                row.columns.count
-            ));
-        }
-        visit(row)
-    }
-
-    /// Finds the separator that splits the first record of `head` into the required columns.
-    ///
-    /// If no separator does, returns the problem with the one that gave the most cells, as that is likely the real one.
-    fn header(self, head: &[u8]) -> io::Result<Result<Header, Problem>> {
-        let separators: &[u8] = match (&self.reading.separator, self.origin) {
-            (Some(named), _) => std::slice::from_ref(named),
-            (None, Origin::Query) => b",",
-            (None, Origin::File) => b"\t;|,",
-        };
-
-        let mut problem = Problem::invalid(self.record, self.reported_line(1), "", "the file is empty");
-        let mut cells_count_max = 0;
-        let mut cells = Cells::default();
-        for &separator in separators {
-            let has_record = self.records(head, separator).read(&mut cells)?;
-            // A record that no separator splits is taken as one column, but only after all separators were tried.
-            let is_last_separator = separators.last() == Some(&separator);
-            if !has_record || (cells.count() == 1 && !is_last_separator) {
-                continue;
-            }
-            match self.columns(&cells) {
-                Ok(columns) => return Ok(Ok(Header { separator, columns })),
-                Err(reason) if cells.count() > cells_count_max => {
-                    cells_count_max = cells.count();
-                    problem = Problem::invalid(self.record, self.reported_line(cells.line), "", reason);
-                }
-                Err(_) => {}
+    fn layout(self) -> Layout {
+        let CsvOptions { separator, no_header, multiline, skip_lines, .. } = *self.reading;
+        match self.origin {
+            Origin::File => Layout { separator, no_header, multiline, skip_lines, keep_blank_rows: false },
+            Origin::Query => {
+                Layout { separator: Some(b','), multiline: true, keep_blank_rows: true, ..Layout::default() }
             }
         }
-        Ok(Err(problem))
     }
 
-    /// Finds the fields among the columns of the first record. Without a header, columns are named by their numbers.
-    fn columns(self, first_record: &Cells) -> Result<Columns, String> {
-        if let Some(defect) = &first_record.defect {
-            return Err(defect.clone());
+    /// Finds the fields among the cells of the first record. Without a header, columns are named by their numbers.
+    fn columns(self, first_record: &[String]) -> Result<Columns, String> {
+        if !self.reading.no_header {
+            return Columns::find(self, first_record);
         }
-        let names: Vec<String> = if self.reading.no_header {
-            (1..=first_record.count()).map(|number| number.to_string()).collect()
-        } else {
-            (0..first_record.count()).map(|column| first_record.get(column).to_string()).collect()
-        };
-        Columns::find(self, &names)
+        let numbers: Vec<String> = (1..=first_record.len()).map(|number| number.to_string()).collect();
+        Columns::find(self, &numbers)
+    }
+
+    fn refused_header(self, line: u64, reason: String) -> Summary {
+        let problem = Problem::invalid(self.record, self.reported_line(line), "", reason);
+        Summary { problems: vec![problem.clone()], header_problem: Some(problem), ..Summary::default() }
     }
 
     /// Returns the line number that a problem reports. The lines of a query's output mean nothing to the user.
@@ -382,10 +291,5 @@ impl Table<'_> {
             Origin::File => line,
             Origin::Query => NO_LINE,
         }
-    }
-
-    fn records<R: Read>(self, source: R, separator: u8) -> Records<R> {
-        let multiline = self.reading.multiline || self.origin == Origin::Query;
-        Records::new(source, self.origin, separator, multiline, self.reading.skip_lines)
     }
 }

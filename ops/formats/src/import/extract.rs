@@ -4,31 +4,42 @@
 //! the source writes it.
 //!
 //! Invariants
-//! * An extract depends on the source alone: the same source gives the same ids in the same order. So an import can be
-//!   repeated after an interruption.
+//! * The same source gives the same rows in the same order, and a row that is in the cluster keeps its id. So an import
+//!   can be repeated after an interruption.
 //! * Each row of the source is among the rows or among the problems, and no two rows have one id.
-//! * A transfer takes 44 bytes of memory, whatever its row holds; more only if it has a problem or names another.
+//! * A transfer takes 44 bytes of memory, whatever its row holds; more only if it has a problem, names another,
+//!   or has two ids (`extract/draft.rs`).
 //!
 //! Not here: the ledger's rules (`ops/migrate/src/import/plan.rs`).
 
+mod balances;
+mod draft;
 mod journals;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     fs::File,
     io::{self, BufWriter, Write},
+    mem,
     os::unix::fs::FileExt,
 };
 
 use jangbu_ledger::{Account, AccountFlags, AccountId, Sum, Text, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
-use self::journals::Journals;
+pub use self::{
+    balances::Balances,
+    draft::{Draft, Ids, NewIds},
+};
+use self::{
+    draft::{ValueIds, replaced},
+    journals::Journals,
+};
 use super::{
     amount::Scale,
     csv::{
         CsvOptions, Table,
-        row::{BalancesAfter, ParsedAccount, ParsedTransfer, Row, repeated_id},
+        row::{BalancesAfter, ParsedAccount, ParsedTransfer, Row},
     },
     date,
     problem::NO_LINE,
@@ -36,14 +47,12 @@ use super::{
 pub use super::{
     csv::{
         Origin,
-        row::{NOT_NFC, text_id},
+        ids::{IdDate, text_id},
+        row::NOT_NFC,
     },
     problem::{Problem, ProblemKind, Record},
 };
-use crate::{
-    failure::{Failure, IoContext},
-    text,
-};
+use crate::failure::{Failure, IoContext};
 
 /// The reason that is reported for a file that has only a header.
 const NO_ROWS: &str = "no row follows the header";
@@ -62,13 +71,14 @@ pub struct Extract {
     /// The problem of the first table whose header was refused, so that none of its rows was read. It is also in
     /// `problems`.
     pub header_problem: Option<Problem>,
-    /// The rows whose recorded balance doesn't follow from the account's previous balance, or whose journal doesn't
-    /// balance.
+    /// The rows that contradict a recorded balance, that no recorded balance covers, or whose journal doesn't balance.
     pub unbalanced: Vec<Problem>,
     /// A warning of the first row whose id or reference isn't in Unicode's normal form. The row is valid.
     pub first_not_normalized: Option<Problem>,
     /// Whether any transfer has the flag `refund`.
     pub has_refunds: bool,
+    /// Whether the transfers' ids are derived from their cells.
+    pub has_derived_ids: bool,
     /// The balance that an account's last row records, if it does.
     pub closing_balances: BTreeMap<AccountId, i128>,
     /// The fields that have a column in the table of accounts.
@@ -82,6 +92,12 @@ pub struct Extract {
     scale: Scale,
     /// The ledger of the first row that names each account.
     account_ledgers: HashMap<AccountId, u32>,
+    /// The sum of each account's rows, if the transfers have a balance column.
+    balance_changes: HashMap<AccountId, i128>,
+    /// The ids that replace the spelling ids of accounts in `file`.
+    replaced_accounts: HashMap<u128, u128>,
+    /// The ids that replace the spelling ids of transfers in `file`.
+    replaced_transfers: HashMap<u128, u128>,
     /// The transfers, as `encode` writes them.
     file: File,
     /// The place of each transfer in `file`, oldest first.
@@ -152,13 +168,13 @@ pub struct LedgerTotal {
 /// A transfer's place in the file.
 struct Entry {
     /// The transfer's id, as bytes because the alignment of a `u128` would cost 8 more. It overrides the id in the
-    /// file, where a repeated row has the derived id of the first such row.
+    /// file, which is a spelling id, and is the same for equal rows.
     id: [u8; 16],
     date: u64,
     offset: u64,
     bytes: u32,
-    /// Whether an earlier row has this id, so that the entry is about to be removed.
-    is_duplicate: bool,
+    /// Whether the row has become a problem, so that the entry is about to be removed.
+    is_invalid: bool,
 }
 
 impl Entry {
@@ -174,13 +190,7 @@ pub fn posted(transfer: &Transfer) -> u128 {
 }
 
 impl Extract {
-    /// Reads and checks the tables of a source. Blocks on the disk. Each table is read once, so it can be a pipe.
-    ///
-    /// Fails on an I/O error, on a file that isn't UTF-8, and on options that contradict each other. An invalid row is
-    /// not a failure: it is listed in `problems`.
-    ///
-    /// With `is_whole_history`, an account's balance before its first row is 0. Otherwise the first balance that is
-    /// recorded for an account isn't checked.
+    /// Reads and checks the tables of a source, as for an empty cluster. See [`Draft::read`] and [`Draft::finish`].
     pub fn read(
         transfers: impl io::Read,
         accounts: Option<impl io::Read>,
@@ -188,8 +198,11 @@ impl Extract {
         origin: Origin,
         is_whole_history: bool,
     ) -> Result<Extract, Failure> {
-        reading.check()?;
-        let mut extract = Extract {
+        Draft::read(transfers, accounts, reading, origin)?.finish(&Ids::default(), NewIds::ByValue, is_whole_history)
+    }
+
+    fn new(reading: &CsvOptions, origin: Origin) -> Result<Extract, Failure> {
+        Ok(Extract {
             origin,
             accounts: Vec::new(),
             account_keys: HashMap::new(),
@@ -199,6 +212,7 @@ impl Extract {
             unbalanced: Vec::new(),
             first_not_normalized: None,
             has_refunds: false,
+            has_derived_ids: !reading.id_from.is_empty(),
             closing_balances: BTreeMap::new(),
             account_fields: BTreeSet::new(),
             transfer_fields: BTreeSet::new(),
@@ -206,34 +220,34 @@ impl Extract {
             source_ledgers: BTreeSet::new(),
             scale: reading.scale.clone(),
             account_ledgers: HashMap::new(),
+            balance_changes: HashMap::new(),
+            replaced_accounts: HashMap::new(),
+            replaced_transfers: HashMap::new(),
             file: tempfile::tempfile().during(temporary_file_failed)?,
             entries: Vec::new(),
             by_id: Vec::new(),
             ledgers: BTreeMap::new(),
-        };
+        })
+    }
 
-        if let Some(accounts) = accounts {
-            let table = Table { record: Record::Account, origin, reading: &reading.for_accounts() };
-            extract.read_accounts(accounts, table)?;
-        }
-        let table = Table { record: Record::Transfer, origin, reading: &reading.for_transfers() };
-        extract.read_transfers(transfers, table)?;
-        if reading.newest_first {
-            extract.entries.reverse();
-        }
+    /// Checks the rows against each other, once their ids are final. A file without rows is reported at `first_line`.
+    fn check_rows(&mut self, is_whole_history: bool, first_line: u64) -> io::Result<()> {
+        self.remove_duplicate_accounts();
+        self.build_index()?;
+        self.add_up()?;
+        let balances = self.check_balances(|_| is_whole_history.then_some(0))?;
+        self.unbalanced.extend(balances.problems);
+        self.closing_balances = balances.closing;
+        self.balance_changes = balances.changes;
 
-        let are_ids_derived = !reading.id_from.is_empty();
-        extract.build_index(are_ids_derived).during(temporary_file_failed)?;
-        extract.add_up(is_whole_history).during(temporary_file_failed)?;
-        if extract.problems.is_empty() {
-            extract.check_chain_ends().during(temporary_file_failed)?;
-            if origin == Origin::File && extract.is_empty() && extract.accounts.is_empty() {
-                let line = reading.skip_lines.saturating_add(1);
-                extract.problems.push(Problem::invalid(Record::Transfer, line, "", NO_ROWS));
+        if self.problems.is_empty() {
+            self.check_chain_ends()?;
+            if self.origin == Origin::File && self.is_empty() && self.accounts.is_empty() {
+                self.problems.push(Problem::invalid(Record::Transfer, first_line, "", NO_ROWS));
             }
         }
-        extract.problems.sort_by_key(|problem| (problem.record, problem.line));
-        Ok(extract)
+        self.problems.sort_by_key(|problem| (problem.record, problem.line));
+        Ok(())
     }
 
     /// Returns the number of valid transfers.
@@ -266,6 +280,11 @@ impl Extract {
         found.ok().map(|at| self.by_id[at] as usize)
     }
 
+    /// Returns the id of the account that has this key.
+    pub fn account_id(&self, key: &str) -> AccountId {
+        AccountId(replaced(&self.replaced_accounts, text_id(key)))
+    }
+
     /// Returns a transfer's [`TransferRow::date`], without reading the disk.
     pub fn date(&self, index: usize) -> u64 {
         self.entries[index].date
@@ -291,18 +310,14 @@ impl Extract {
         ControlTotals { rows, accounts: self.accounts.len() as u64, transfers: rows, ledgers }
     }
 
-    /// Reads the valid accounts into memory, and notes a problem for each row that is invalid or repeats an id.
-    fn read_accounts(&mut self, source: impl io::Read, table: Table) -> Result<(), Failure> {
-        let mut lines: HashMap<AccountId, u64> = HashMap::new();
+    /// Reads the valid accounts into memory, and notes a problem for each row that is invalid.
+    fn read_accounts(&mut self, source: impl io::Read, table: Table, value_ids: &mut ValueIds) -> Result<(), Failure> {
         let summary = table.each_row(source, |row| {
             self.source_ledgers.extend(row.ledger());
             let ParsedAccount { account, balance, debits_pending } = row.account()?;
             self.note_account(account.id, account.ledger, row.key())?;
             self.note_if_not_normalized(row);
-            if let Some(first) = lines.get(&account.id) {
-                return Err(duplicate_reason(row.key(), *first));
-            }
-            lines.insert(account.id, row.line());
+            value_ids.accounts.extend(row.value_ids(Record::Account));
             self.accounts.push(AccountRow {
                 line: row.line(),
                 key: row.key().into(),
@@ -321,7 +336,7 @@ impl Extract {
 
     /// Writes the valid transfers to the temporary file, with an entry in memory for each. Notes the invalid rows, and
     /// the journals that don't balance.
-    fn read_transfers(&mut self, source: impl io::Read, table: Table) -> Result<(), Failure> {
+    fn read_transfers(&mut self, source: impl io::Read, table: Table, value_ids: &mut ValueIds) -> Result<(), Failure> {
         let mut out = BufWriter::new(self.file.try_clone().during(temporary_file_failed)?);
         let mut encoded = Vec::new();
         let mut offset = 0;
@@ -341,6 +356,9 @@ impl Extract {
             self.note_if_not_normalized(row);
             self.note_account(parsed.transfer.debit_account_id, parsed.transfer.ledger, parsed.debit_account_key)?;
             self.note_account(parsed.transfer.credit_account_id, parsed.transfer.ledger, parsed.credit_account_key)?;
+            value_ids.accounts.extend(row.value_ids(Record::Account));
+            value_ids.transfers.extend(row.value_ids(Record::Transfer));
+            value_ids.derived.extend(row.derived_value_id());
 
             encode(row, &parsed, &mut encoded);
             if written.is_ok() {
@@ -348,7 +366,7 @@ impl Extract {
             }
             let id = parsed.transfer.id.0.to_ne_bytes();
             let bytes = encoded.len() as u32;
-            self.entries.push(Entry { id, date: parsed.date, offset, bytes, is_duplicate: false });
+            self.entries.push(Entry { id, date: parsed.date, offset, bytes, is_invalid: false });
             offset += u64::from(bytes);
             Ok(())
         })?;
@@ -382,9 +400,21 @@ impl Extract {
         Ok(())
     }
 
-    /// Builds `by_id`, and makes ids unique. A row that repeats the id of an earlier row gets another id if ids are
-    /// derived. Otherwise it is removed, and noted as a problem.
-    fn build_index(&mut self, are_ids_derived: bool) -> io::Result<()> {
+    /// Turns each account that repeats the id of an earlier row into a problem.
+    fn remove_duplicate_accounts(&mut self) {
+        let mut lines: HashMap<AccountId, u64> = HashMap::new();
+        for row in mem::take(&mut self.accounts) {
+            if let Some(first) = lines.get(&row.account.id) {
+                self.problems.push(row.problem(ProblemKind::Invalid, duplicate_reason(&row.key, *first)));
+                continue;
+            }
+            lines.insert(row.account.id, row.line);
+            self.accounts.push(row);
+        }
+    }
+
+    /// Builds `by_id`. A row that repeats the id of an earlier row is removed, and noted as a problem.
+    fn build_index(&mut self) -> io::Result<()> {
         self.sort_by_id();
         // Rows with equal ids form a run in `by_id`, with the oldest row at its start.
         let mut run_start = 0;
@@ -398,19 +428,14 @@ impl Extract {
                 continue;
             }
             has_repeats = true;
-            if are_ids_derived {
-                let occurrence = (position - run_start + 1) as u64;
-                self.entries[index].id = repeated_id(id, occurrence).to_ne_bytes();
-            } else {
-                let row = self.row(index)?;
-                let reason = duplicate_reason(&row.key, self.row(original)?.line);
-                self.problems.push(row.problem(ProblemKind::Invalid, reason));
-                self.entries[index].is_duplicate = true;
-            }
+            let row = self.row(index)?;
+            let reason = duplicate_reason(&row.key, self.row(original)?.line);
+            self.problems.push(row.problem(ProblemKind::Invalid, reason));
+            self.entries[index].is_invalid = true;
         }
 
         if has_repeats {
-            self.entries.retain(|entry| !entry.is_duplicate);
+            self.entries.retain(|entry| !entry.is_invalid);
             self.sort_by_id();
         }
         Ok(())
@@ -422,20 +447,10 @@ impl Extract {
         self.by_id.sort_unstable_by_key(|index| (self.entries[*index as usize].id(), *index));
     }
 
-    /// Reads all transfers, oldest first, to sum them by ledger, to collect the ids that they name, and to check their
-    /// recorded balances.
-    ///
-    /// An account's running balance continues from each recorded balance, even a wrong one. So one wrong row causes one
-    /// or two problems, and not one for every row that follows.
-    fn add_up(&mut self, is_whole_history: bool) -> io::Result<()> {
-        let has_balances = self.transfer_fields.contains("debit_balance_after")
-            || self.transfer_fields.contains("credit_balance_after");
-        // A running balance is `None` while it is unknown.
-        let opening_balance = if is_whole_history { Some(0) } else { None };
-        let mut balances: HashMap<AccountId, Option<i128>> = HashMap::new();
+    /// Reads all transfers, to sum them by ledger and to collect the ids that they name.
+    fn add_up(&mut self) -> io::Result<()> {
         for index in 0..self.len() {
-            let (row, recorded) = self.row_and_balances(index)?;
-            let transfer = &row.transfer;
+            let transfer = self.row(index)?.transfer;
             let tally = self.ledgers.entry(transfer.ledger).or_default();
             tally.transfers_count += 1;
             tally.amount.add(transfer.amount);
@@ -443,43 +458,8 @@ impl Extract {
             if transfer.named_id() != TransferId::ZERO {
                 self.originals.insert(transfer.named_id());
             }
-            if !has_balances {
-                continue;
-            }
-
-            let amount = i128::try_from(posted(transfer)).expect("an amount is read as an i128");
-            let debit_side = (transfer.debit_account_id, -amount, recorded.debit);
-            let credit_side = (transfer.credit_account_id, amount, recorded.credit);
-            for (account, change, recorded) in [debit_side, credit_side] {
-                let balance = balances.entry(account).or_insert(opening_balance);
-                let expected = balance.map(|balance| balance.saturating_add(change));
-                *balance = recorded.or(expected);
-                self.check_balance(&row, account, recorded, expected);
-            }
         }
         Ok(())
-    }
-
-    /// Keeps the balance that `row` records for `account` as its closing balance so far, and notes the row as
-    /// unbalanced if another balance was expected. A row that records no balance leaves the closing balance unknown.
-    fn check_balance(&mut self, row: &TransferRow, account: AccountId, recorded: Option<i128>, expected: Option<i128>) {
-        let Some(recorded) = recorded else {
-            self.closing_balances.remove(&account);
-            return;
-        };
-        self.closing_balances.insert(account, recorded);
-
-        if let Some(expected) = expected
-            && expected != recorded
-        {
-            let scale = self.scale_of_ledger(row.transfer.ledger);
-            let recorded = text::decimal_text(recorded, scale);
-            let expected = text::decimal_text(expected, scale);
-            let key = &self.account_keys[&account];
-            let reason =
-                format!("the balance of account {key} is recorded as {recorded}, but the rows add up to {expected}");
-            self.unbalanced.push(row.problem(ProblemKind::BalanceAfter, reason));
-        }
     }
 
     /// Notes a problem if the last row of a table has the flag `linked`, which leaves its chain without an end.
@@ -503,7 +483,12 @@ impl Extract {
         let entry = &self.entries[index];
         let mut encoded = vec![0; entry.bytes as usize];
         self.file.read_exact_at(&mut encoded, entry.offset)?;
-        decode(entry, &encoded).ok_or_else(|| io::Error::other("a stored row is corrupt"))
+        let (mut row, balances) = decode(entry, &encoded).ok_or_else(|| io::Error::other("a stored row is corrupt"))?;
+        let transfer = &mut row.transfer;
+        transfer.debit_account_id.0 = replaced(&self.replaced_accounts, transfer.debit_account_id.0);
+        transfer.credit_account_id.0 = replaced(&self.replaced_accounts, transfer.credit_account_id.0);
+        transfer.pending_id.0 = replaced(&self.replaced_transfers, transfer.pending_id.0);
+        Ok((row, balances))
     }
 }
 
@@ -556,5 +541,7 @@ fn temporary_file_failed() -> String {
     format!("failed to store the rows in a temporary file in {} (TMPDIR)", std::env::temp_dir().display())
 }
 
+#[cfg(test)]
+mod id_tests;
 #[cfg(test)]
 mod tests;

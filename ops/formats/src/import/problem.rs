@@ -36,7 +36,9 @@ pub enum ProblemKind {
     /// A record of another ledger has the row's id. So the row can't be one that was updated after it was copied.
     #[serde(rename = "different")]
     Taken,
-    /// The balance that the row records isn't the previous balance plus the row's amount.
+    /// The row's derived id is new, but the ledger has the same payment under another id.
+    Repeated,
+    /// The balance that the row records isn't the previous balance plus the row's amount, or no balance covers the row.
     BalanceAfter,
     /// The row is the last line of a journal entry whose lines don't add up to zero.
     Journal,

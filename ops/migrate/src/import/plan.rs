@@ -21,7 +21,7 @@ use std::{
     ops::Range,
 };
 
-use jangbu_formats::import::extract::{Extract, Origin, Problem, ProblemKind, Record, TransferRow, posted, text_id};
+use jangbu_formats::import::extract::{Extract, Origin, Problem, ProblemKind, Record, TransferRow, posted};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, CreateTransferStatus as Status, EVENTS_MAX, QueryFilter, QueryFilterFlags,
     Transfer, TransferFlags, TransferId,
@@ -170,6 +170,11 @@ impl Plan {
         booked.plus(self.refused.get(&id).copied().unwrap_or_default()).balance()
     }
 
+    /// Returns whether the new rows lead to the balance that each account's last row records.
+    pub fn reaches_closing_balances(&self, extract: &Extract) -> bool {
+        extract.closing_balances.iter().all(|(id, balance)| self.balance(*id) == Some(*balance))
+    }
+
     /// Compares the accounts that exist with their rows, and plans each chain of new accounts that the rules accept.
     fn add_accounts(&mut self, extract: &Extract) {
         let mut end = 0;
@@ -208,7 +213,7 @@ impl Plan {
             problem.record == Record::Account && matches!(problem.kind, ProblemKind::Invalid | ProblemKind::Refused)
         };
         let problems = extract.problems.iter().chain(&self.problems).filter(is_bad_account);
-        self.bad_accounts = problems.map(|problem| AccountId(text_id(&problem.key))).collect();
+        self.bad_accounts = problems.map(|problem| extract.account_id(&problem.key)).collect();
     }
 
     /// Returns the chains that aren't in the cluster, and loads the existing transfers that they name. Compares the
@@ -550,7 +555,7 @@ impl Plan {
                     "dates can't be kept: the cluster has {record} {id} dated {timestamp}, but the rows begin at \
                      {first}"
                 );
-                return Err(Failure::new(Kind::Conflict, message).advise(RESET_TIMESTAMPS_ADVICE));
+                return Err(Failure::new(Kind::Conflict, message).advise(advice_for_earlier_dates(extract)));
             }
             after = after.max(timestamp);
         }
@@ -622,8 +627,17 @@ impl Plan {
     }
 }
 
-pub const RESET_TIMESTAMPS_ADVICE: &str = "timestamps are ordered across the whole cluster: use a cluster that nothing \
-    else writes to, or add --reset-timestamps to timestamp each row with its import time";
+/// Returns the advice for rows that are dated before a record of the cluster, or before the expiry of a hold.
+pub fn advice_for_earlier_dates(extract: &Extract) -> &'static str {
+    if extract.has_derived_ids {
+        // The later records may be these same rows with other ids, in which case only their dates protect them.
+        return "timestamps are ordered across the whole cluster, including the expiries of holds: check with `jangbu \
+            account history` that these rows aren't booked yet, and then see \"Dates and order\" in the import guide";
+    }
+    "timestamps are ordered across the whole cluster, including the expiries of holds: use a cluster that nothing else \
+     writes to or, if these rows aren't booked under other ids, add --reset-timestamps to timestamp each row with its \
+     import time"
+}
 
 /// Returns whether a chain is dated more than `DATES_SLACK` before a chain that precedes it.
 fn are_dates_far_from_order(extract: &Extract, chains: &[Chain]) -> bool {

@@ -2,7 +2,10 @@
 //!
 //! A row is *held back* if it waits for a later row, and so is created out of order.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, HashSet},
+    io,
+};
 
 use jangbu_formats::import::extract::{ControlTotals, Extract, Problem, ProblemKind};
 use jangbu_ledger::AccountId;
@@ -105,6 +108,19 @@ impl Report {
         if recorded(extract).next().is_some() {
             self.end_balance_mismatches = Some(differing.collect());
         }
+    }
+
+    /// Reports each account's first rows if their recorded balance doesn't follow from the ledger's. Blocks on the
+    /// disk.
+    pub fn check_first_rows(&mut self, extract: &Extract, plan: &Plan) -> io::Result<()> {
+        // Without new rows, the ledger may have later transfers. With problems, the plan's balances lack some rows.
+        if plan.transfers.is_empty() || !plan.problems.is_empty() || !extract.problems.is_empty() {
+            return Ok(());
+        }
+        let reported: HashSet<u64> = extract.unbalanced.iter().map(|problem| problem.line).collect();
+        let problems = extract.check_balances_ending_at(|id| plan.balance(id))?.problems;
+        self.problems.extend(problems.into_iter().filter(|problem| !reported.contains(&problem.line)));
+        Ok(())
     }
 
     /// Compares the recorded balances with the ledger's as of a timestamp (0: now), so that later payments make no
@@ -234,13 +250,15 @@ pub fn check(problems: &[Problem]) -> Result<(), Failure> {
             ProblemKind::BalanceAfter,
             Kind::Unhealthy,
             "don't match their recorded balance",
-            "check the direction and --newest-first; to import the rows anyway, omit the balance column",
+            "remove pending and reverted rows, and add a row for each fee that has its own column; check the direction \
+             and --newest-first; if an account's first row is listed, the ledger lacks its opening balance or an \
+             earlier row, or already has some of these rows",
         ),
         (
             ProblemKind::Journal,
             Kind::Unhealthy,
             "are the last line of an unbalanced journal",
-            "correct the journals' lines, or omit the `journal` column",
+            "correct the journals' lines",
         ),
         (
             ProblemKind::Taken,
@@ -253,6 +271,13 @@ pub fn check(problems: &[Problem]) -> Result<(), Failure> {
             Kind::Conflict,
             "already exist in the ledger with different fields",
             "records are immutable: correct the source",
+        ),
+        (
+            ProblemKind::Repeated,
+            Kind::Conflict,
+            "appear to be booked already under other ids",
+            "use the original file and the --id-from columns of the earlier import; if these are different payments, \
+             add the earlier rows to the file, or give each row an id",
         ),
         (
             ProblemKind::Refused,

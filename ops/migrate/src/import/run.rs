@@ -25,7 +25,7 @@ use serde::Serialize;
 
 use super::{
     dry_run::EFFECTIVE_TIME_LEAD_MAX,
-    plan::{Plan, RESET_TIMESTAMPS_ADVICE, chain_too_long},
+    plan::{Plan, advice_for_earlier_dates, chain_too_long},
 };
 use crate::target::Target;
 
@@ -118,7 +118,7 @@ async fn load_accounts(
                 status => {
                     let row = &extract.accounts[plan.accounts[bar.position() as usize]];
                     let problem = row.problem(ProblemKind::Refused, status.name());
-                    return Err(refused(problem).advise(advice_for_account(status)));
+                    return Err(refused(problem).advise(advice_for_account(status, extract)));
                 }
             }
             bar.inc(1);
@@ -164,7 +164,7 @@ async fn load_transfers(
                     status => {
                         let row = extract.row(plan.transfers[bar.position() as usize])?;
                         let problem = row.problem(ProblemKind::Refused, status.name());
-                        return Err(refused(problem).advise(advice_for_transfer(status)));
+                        return Err(refused(problem).advise(advice_for_transfer(status, extract)));
                     }
                 }
                 loaded.newest = loaded.newest.max(result.timestamp);
@@ -198,17 +198,17 @@ const CLOCK_IS_BEHIND: &str = "the cluster's clock is behind this machine's: che
 const OTHER_WRITER: &str = "another client has written to these accounts or used this id; records already created are \
     kept: run the command again";
 
-fn advice_for_account(status: CreateAccountStatus) -> &'static str {
+fn advice_for_account(status: CreateAccountStatus, extract: &Extract) -> &'static str {
     match status {
-        CreateAccountStatus::ImportedEventTimestampMustNotRegress => RESET_TIMESTAMPS_ADVICE,
+        CreateAccountStatus::ImportedEventTimestampMustNotRegress => advice_for_earlier_dates(extract),
         CreateAccountStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
         _ => OTHER_WRITER,
     }
 }
 
-fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
+fn advice_for_transfer(status: CreateTransferStatus, extract: &Extract) -> &'static str {
     match status {
-        CreateTransferStatus::ImportedEventTimestampMustNotRegress => RESET_TIMESTAMPS_ADVICE,
+        CreateTransferStatus::ImportedEventTimestampMustNotRegress => advice_for_earlier_dates(extract),
         CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
         CreateTransferStatus::ClosedUntilMustAdvance => "that period is already closed: remove the row",
         CreateTransferStatus::PeriodClosed => "give the row an effective_at after the ledger's closed period",

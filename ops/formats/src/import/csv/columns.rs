@@ -2,8 +2,13 @@
 //!
 //! A table is *made for import* if none of `--map`, `--set` and `--id-from` is given: each of its columns must then be
 //! named after a field. Any other table, such as a bank's statement, may have further columns, which are ignored.
+//!
+//! A separator at the end of each line makes a column without a name. Such a column must be empty, because an unquoted
+//! separator within a cell would shift a value into it.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use jangbu_program::table::{find_column, quoted_names};
 
 use super::{ACCOUNT_FIELDS, AMOUNTS, CsvOptions, FIELDS, Origin, TRANSFER_FIELDS, Table};
 use crate::{
@@ -59,10 +64,12 @@ pub(super) struct Columns {
     pub(super) direction: Option<usize>,
     /// The fields that have a column, have a value for all rows, or are derived.
     pub(super) present: BTreeSet<&'static str>,
-    /// The names of the columns that aren't read.
+    /// The names of the columns that aren't read. A column without a name has its number, as in `#3`.
     pub(super) unused: Vec<String>,
     /// The number of columns in the header.
     pub(super) count: usize,
+    /// The number of columns up to the last one that has a name.
+    pub(super) named_count: usize,
     /// Whether the table is the transfers of an export.
     pub(super) is_exported: bool,
 }
@@ -70,9 +77,10 @@ pub(super) struct Columns {
 impl Columns {
     /// Finds each field among the column names in `header`. Fails if a column is missing, ambiguous or unknown.
     pub(super) fn find(table: Table, header: &[String]) -> Result<Columns, String> {
+        let named_count = header.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
         let mut search = Search {
             table,
-            header,
+            header: &header[..named_count],
             fields: BTreeMap::new(),
             id_from: Vec::new(),
             direction: None,
@@ -80,7 +88,7 @@ impl Columns {
         };
         search.find_by_options()?;
         search.find_by_field_names()?;
-        search.finish()
+        search.finish(header.len())
     }
 }
 
@@ -162,8 +170,9 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Checks that no column is missing or unknown, and returns where each field is.
-    fn finish(mut self) -> Result<Columns, String> {
+    /// Checks that no column is missing or unknown, and returns where each field is. `count` includes the columns
+    /// without a name at the end.
+    fn finish(mut self, count: usize) -> Result<Columns, String> {
         let present: BTreeSet<&'static str> =
             self.known_fields().iter().copied().filter(|field| self.is_present(field)).collect();
         let has_amount = AMOUNTS.iter().any(|field| present.contains(field.name()));
@@ -202,7 +211,8 @@ impl Search<'_> {
             direction: self.direction,
             present,
             unused,
-            count: self.header.len(),
+            count,
+            named_count: self.header.len(),
             is_exported,
         })
     }
@@ -223,7 +233,7 @@ impl Search<'_> {
         let mut unused = Vec::new();
         for (column, name) in self.header.iter().enumerate() {
             if !self.is_assigned(column) && !self.id_from.contains(&Some(column)) {
-                unused.push(name.clone());
+                unused.push(if name.is_empty() { format!("#{}", column + 1) } else { name.clone() });
             }
         }
         unused
@@ -279,8 +289,8 @@ fn place(reading: &CsvOptions, name: &str, column: Option<usize>) -> Place {
 
 /// Returns the message for a header that lacks columns, with advice that fits the kind of table.
 fn missing_columns(table: Table, missing: &[&str], header: &[String]) -> String {
-    let missing = quoted(missing);
-    let found = quoted(header);
+    let missing = quoted_names(missing);
+    let found = quoted_names(header);
     match (table.origin, table.record) {
         (Origin::Query, _) => format!("the query has no column {missing}, only {found}: rename a column with AS"),
         (Origin::File, Record::Account) => format!("missing column {missing}; the header has {found}"),
@@ -290,22 +300,6 @@ fn missing_columns(table: Table, missing: &[&str], header: &[String]) -> String 
              --skip-lines N or --no-header. See `jangbu import --help` for how to import a bank statement"
         ),
     }
-}
-
-/// Returns the index of the column with this name, ignoring case. Fails if two columns have the name.
-fn find_column(header: &[String], name: &str) -> Result<Option<usize>, String> {
-    let name = name.trim().to_lowercase();
-    let mut found = (0..header.len()).filter(|column| header[*column].to_lowercase() == name);
-    match (found.next(), found.next()) {
-        (Some(first), Some(second)) => {
-            Err(format!("columns {} and {} are both called `{name}`: rename one", first + 1, second + 1))
-        }
-        (first, _) => Ok(first),
-    }
-}
-
-fn quoted(names: &[impl AsRef<str>]) -> String {
-    names.iter().map(|name| format!("`{}`", name.as_ref())).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns whether a header is that of an export's transfers. Older exports don't have the columns of names.

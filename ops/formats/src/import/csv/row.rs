@@ -1,22 +1,26 @@
 //! Parses the cells of one row into an account or a transfer.
 //!
 //! A *key* is an id as the source writes it. An error is the reason why the row is invalid, for the user.
+//! A parsed record has spelling ids (`ids.rs`).
 
-use aws_lc_rs::digest::{Context, SHA256};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, EFFECTIVE_TIME_MIN, Invalid, SharedFields, Text, Transfer, TransferFlags,
     TransferId,
 };
+use jangbu_program::table::{self, Defect};
 use unicode_normalization::is_nfc;
 
 use super::{
     AMOUNTS, FIELDS, Field, Origin, Table,
     columns::{Columns, Place},
-    records::Cells,
+    ids::{self, ValueId},
 };
 use crate::{
     export::columns::limit_in_cell,
-    import::{amount, date, problem::Problem},
+    import::{
+        amount, date,
+        problem::{Problem, Record},
+    },
     text,
 };
 
@@ -25,7 +29,7 @@ pub const NOT_NFC: &str = "isn't in Unicode normalization form NFC, so it differ
 
 /// One row of a table, with what is needed to find and parse its fields.
 pub(crate) struct Row<'a> {
-    pub(super) cells: &'a Cells,
+    pub(super) cells: &'a table::Row,
     pub(super) columns: &'a Columns,
     pub(super) table: Table<'a>,
 }
@@ -72,7 +76,7 @@ struct Side {
 
 impl Row<'_> {
     pub(crate) fn line(&self) -> u64 {
-        self.table.reported_line(self.cells.line)
+        self.table.reported_line(self.cells.line())
     }
 
     /// Returns the id as the source writes it, or an empty string if ids are derived.
@@ -99,15 +103,66 @@ impl Row<'_> {
         Some(Problem::invalid(self.table.record, self.line(), self.key(), reason))
     }
 
-    /// Returns what is wrong with a query's row that isn't UTF-8.
-    pub(super) fn encoding_defect(&self) -> Option<String> {
-        let column = self.cells.not_utf8?;
+    /// Checks that the row is well-formed CSV with one cell for each column, and that each value has a named column.
+    pub(super) fn check_cells(&self) -> Result<(), String> {
+        let Columns { count, named_count, .. } = *self.columns;
+        match self.cells.defect() {
+            Some(Defect::NotUtf8 { column }) => return Err(self.encoding_error(column)),
+            Some(defect @ Defect::SpansLines { .. }) => {
+                return Err(format!("{defect}, or pass --multiline if the file has multi-line cells"));
+            }
+            Some(defect) => return Err(defect.to_string()),
+            None => {}
+        }
+        // The reader counts cells only if the table has a header.
+        if self.cells.cells_count() != count {
+            return Err(Defect::CellsCount { cells: self.cells.cells_count(), columns: count }.to_string());
+        }
+        match (named_count..count).find(|column| !self.cells.get(*column).is_empty()) {
+            Some(column) => Err(format!(
+                "column {} has a value, but no name: name the column, or quote the cell that contains the separator",
+                column + 1
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the error for a query's cell that isn't UTF-8.
+    fn encoding_error(&self, column: usize) -> String {
         let field = self.columns.places.iter().position(|place| matches!(place, Place::Column(at) if *at == column));
-        Some(format!(
+        format!(
             "{}: isn't valid UTF-8; convert this row's text from its original encoding, for example with \
              convert_from(convert(convert_to(COLUMN, 'SQL_ASCII'), 'LATIN1', 'UTF8'), 'SQL_ASCII')",
             field.map_or("a column", |field| FIELDS[field])
-        ))
+        )
+    }
+
+    /// Returns the spelling id and the value id of each key of a `record` in this row, if the two ids differ.
+    pub(crate) fn value_ids(&self, record: Record) -> impl Iterator<Item = (u128, ValueId)> {
+        let fields: &'static [Field] = match (self.table.origin, self.table.record, record) {
+            (Origin::Query, ..) | (_, Record::Account, Record::Transfer) => &[],
+            (_, Record::Account, Record::Account) => &[Field::Id],
+            (_, Record::Transfer, Record::Account) => &[Field::DebitAccountId, Field::CreditAccountId],
+            (_, Record::Transfer, Record::Transfer) => &[Field::Id, Field::PendingId, Field::OriginalId],
+        };
+        fields.iter().filter_map(move |field| {
+            let key = self.text(*field);
+            let value_id = ids::key_value_id(key)?.map_err(|reason| format!("{}: {reason}", field.name()));
+            Some((ids::text_id(key), value_id))
+        })
+    }
+
+    /// Returns the value id of the cells that `--id-from` names, or `None` if the table has ids.
+    pub(crate) fn derived_value_id(&self) -> Option<ValueId> {
+        if self.columns.id_from.is_empty() {
+            return None;
+        }
+        let value_id = ids::derived_value_id(&self.id_cells(), self.table.reading);
+        Some(value_id.map_err(|reason| format!("--id-from: {reason}")))
+    }
+
+    fn id_cells(&self) -> Vec<&str> {
+        self.columns.id_from.iter().map(|part| self.text_at(&part.place)).collect()
     }
 
     /// Returns the account, with its recorded balance and pending debits.
@@ -304,12 +359,12 @@ impl Row<'_> {
         Ok(self.parsed(field, |key| self.id_of_key(field, key))?.unwrap_or_default())
     }
 
-    /// Returns the id that a key means: the number itself if the key is canonical, and else its hash under `text_ids`.
+    /// Returns a key's spelling id: the number itself if the key is canonical, and else its hash.
     ///
     /// A key has one id whatever the options, and `text_ids` only accepts more keys. If `007` meant 7 without that
     /// option, a file that is imported again with the option would be booked twice.
     fn id_of_key(&self, field: Field, key: &str) -> Result<u128, String> {
-        if let Some(id) = canonical_id(key) {
+        if let Some(id) = ids::canonical_id(key) {
             return Ok(id);
         }
         if key == "0" && matches!(field, Field::PendingId | Field::OriginalId) {
@@ -322,21 +377,26 @@ impl Row<'_> {
                  or map the value to another key"
             ));
         }
-        if self.table.reading.text_ids {
+        let is_upper_case_uuid = self.table.origin == Origin::File && matches!(ids::key_value_id(key), Some(Ok(_)));
+        if self.table.reading.text_ids || is_upper_case_uuid {
             self.check_hashable(key)?;
-            return Ok(text_id(key));
+            return Ok(ids::text_id(key));
         }
         // The two reserved ids pass here, so that `Row::id` can refuse them with a message that names the bounds.
         if let Ok(reserved @ (0 | u128::MAX)) = text::id(key) {
             return Ok(reserved);
         }
 
-        let option = match self.table.origin {
-            Origin::File => "--text-ids",
-            Origin::Query => "`text_ids = true`",
+        let advice = match self.table.origin {
+            Origin::Query => "a lower-case UUID; text ids require `text_ids = true`",
+            Origin::File if is_text(key) => "a UUID; text ids require --text-ids",
+            // An earlier import may have booked the row with another spelling of this number, so it must not be hashed.
+            Origin::File => {
+                ids::check_not_rounded(key)?;
+                "a UUID; if a spreadsheet has reformatted it, use the original file"
+            }
         };
-        let ids = "a decimal number without leading zeros or a lower-case UUID";
-        Err(format!("`{key}` is not an id: use {ids}; text ids require {option}"))
+        Err(format!("`{key}` is not an id: use a decimal number without leading zeros or {advice}"))
     }
 
     /// Parses an id that is required.
@@ -360,9 +420,6 @@ impl Row<'_> {
         if parts.is_empty() {
             return self.id(Field::Id);
         }
-        for part in parts {
-            self.check_hashable(self.text_at(&part.place))?;
-        }
         // An empty cell suggests a row of totals, which has no time or balance. An amount may be empty, because a row
         // fills only one of two amount columns.
         for (part, name) in parts.iter().zip(&self.table.reading.id_from) {
@@ -370,10 +427,10 @@ impl Row<'_> {
                 return Err(format!("`{name}` is empty, but --id-from requires a value"));
             }
         }
-        Ok(hash(parts.iter().map(|part| self.text_at(&part.place))))
+        Ok(ids::derived_spelling_id(&self.id_cells()))
     }
 
-    /// Refuses a file's text that is to be hashed to an id, unless it is in Unicode's normal form NFC.
+    /// Refuses a file's key that is to be hashed to an id, unless it is in Unicode's normal form NFC.
     ///
     /// Editors change the form of text when they save a file, whose rows would then be booked again under other ids. A
     /// database keeps its keys as they are.
@@ -519,49 +576,7 @@ fn advice_for_amount(text: &str) -> &'static str {
     }
 }
 
-/// Returns the id of a key when ids may be text: a canonical number or UUID is itself, and any other key is hashed.
-pub fn text_id(key: &str) -> u128 {
-    canonical_id(key).unwrap_or_else(|| hash([key]))
-}
-
-/// Parses a valid id that is written as a database writes it: as a UUID in lower case, or as a decimal number without a
-/// sign or leading zeros.
-fn canonical_id(text: &str) -> Option<u128> {
-    let is_uuid = text.contains('-');
-    let id: u128 = if is_uuid {
-        if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            return None;
-        }
-        text::id(text).ok()?
-    } else {
-        if text.starts_with(['0', '+']) {
-            return None;
-        }
-        text.parse().ok()?
-    };
-    if id == 0 || id == u128::MAX { None } else { Some(id) }
-}
-
-/// Returns the first half of the SHA-256 of the cells, each prefixed with its length.
-fn hash<'a>(cells: impl IntoIterator<Item = &'a str>) -> u128 {
-    let mut context = Context::new(&SHA256);
-    for cell in cells {
-        context.update(&(cell.len() as u64).to_be_bytes());
-        context.update(cell.as_bytes());
-    }
-    first_half(context)
-}
-
-/// Returns the id of the `count`th row whose cells derive `id`. `count` is at least 2, as the first row keeps `id`.
-pub(crate) fn repeated_id(id: u128, count: u64) -> u128 {
-    let mut context = Context::new(&SHA256);
-    // No cell has this length, so no cells give the same id.
-    context.update(&u64::MAX.to_be_bytes());
-    context.update(&id.to_be_bytes());
-    context.update(&count.to_be_bytes());
-    first_half(context)
-}
-
-fn first_half(context: Context) -> u128 {
-    u128::from_be_bytes(context.finish().as_ref()[..16].try_into().expect("SHA-256 has 32 bytes"))
+/// Returns whether a key can't be another spelling of a number or a UUID.
+fn is_text(key: &str) -> bool {
+    text::id(key).is_err() && key.chars().any(|character| character.is_alphabetic() && !character.is_ascii_hexdigit())
 }
