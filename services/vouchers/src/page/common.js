@@ -13,6 +13,8 @@ const FRESH_MS = 2_000
 export const REPEAT_MS = 1_000
 /** The deadline of a call for which a customer waits at the till. */
 export const TILL_MS = 4_000
+/** The longest time between the taps of a double tap. */
+const DOUBLE_TAP_MS = 500
 
 export const isDev = 'dev' in document.body.dataset
 export const read = (key) => JSON.parse(localStorage.getItem(key))
@@ -59,8 +61,14 @@ export const day = (text) => inKorea(new Date(text), { dateStyle: t('long', 'med
 export const moment = (at) => inKorea(new Date(at), { dateStyle: 'medium', timeStyle: 'short' })
 export const time = (ns) => moment(Number(BigInt(ns) / 1_000_000n))
 export const sum = (items) => items.reduce((total, { amount }) => total + BigInt(amount), 0n)
-export const signedOut = () => t('다시 로그인한 뒤 페이지를 새로 고쳐 주세요', 'Sign in again, then reload this page')
+const signedOut = () => t('다시 로그인한 뒤 페이지를 새로 고쳐 주세요', 'Sign in again, then reload this page')
 export const notDone = () => t('처리되지 않았습니다', 'The request was refused')
+
+/**
+ * Returns the number by which a customer and a shop identify a payment. It has the last digits of the id and of the
+ * wallet, because two wallets can pay under one id.
+ */
+export const paymentNumber = ({ id, wallet }) => `${t('결제 번호', 'No.')} ${id.slice(-4)}-${wallet.slice(-4)}`
 
 /** Formats an amount as `1,000원` or `₩1,000`. */
 export function won(amount) {
@@ -106,12 +114,24 @@ export function message(tone, title, ...parts) {
 export const facts = (...pairs) => pairs.filter(Boolean).map(([name, value]) => h('div', h('dt', name), h('dd', value)))
 export const remark = (text) => h('li', h('small', text))
 
+let tapsTimer
+
+/**
+ * Makes all buttons ignore taps until the screen hasn't been touched for `DOUBLE_TAP_MS`. A tap or a dialog can put
+ * another button under the finger, and the user must see that button before pressing it.
+ */
+function suspendTaps() {
+  document.body.classList.add('taps-suspended')
+  clearTimeout(tapsTimer)
+  tapsTimer = setTimeout(() => document.body.classList.remove('taps-suspended'), DOUBLE_TAP_MS)
+}
+
 /**
  * Asks a question in a dialog, and resolves to whether the user has confirmed. `action` labels the confirming button.
  */
 export function confirm(question, action, ...details) {
   const dialog = find('dialog')
-  if (dialog.open) return false
+  if (dialog.open || user.isDenied) return false
 
   const heading = h('h2', question)
   heading.id = 'question'
@@ -120,28 +140,41 @@ export function confirm(question, action, ...details) {
   dialog.replaceChildren(heading, ...details.filter(Boolean), h('div.actions', back, proceed))
   dialog.returnValue = ''
   dialog.showModal()
+  suspendTaps()
   return new Promise((resolve) => {
-    dialog.onclose = () => resolve(dialog.returnValue === 'yes')
+    dialog.addEventListener('close', () => resolve(dialog.returnValue === 'yes'), { once: true })
   })
 }
 
+/** Handles a form's submissions, one at a time. The form's main button is shown as busy until `handle` has resolved. */
 export function onSubmit(id, handle) {
-  find(id).addEventListener('submit', (event) => {
+  const mainButton = find(id).querySelector('.primary')
+  find(id).addEventListener('submit', async (event) => {
     event.preventDefault()
-    handle(Object.fromEntries(new FormData(event.target)), event.submitter?.value)
+    if (mainButton.ariaDisabled) return
+    // Unlike `disabled`, this lets the button keep the focus.
+    mainButton.ariaDisabled = 'true'
+    try {
+      await handle(Object.fromEntries(new FormData(event.target)), event.submitter?.value)
+    } finally {
+      mainButton.ariaDisabled = null
+    }
   })
 }
 
 // Calls
 
-export const isDenied = ({ code }) => code === 401 || code === 403
+const isDenied = ({ code }) => code === 401 || code === 403
 /** Returns whether the service itself, and not the gateway, has rejected the request's fields. */
 export const isMalformed = ({ code, reason }) => code === 400 && reason === 'MALFORMED'
 /** Returns whether the response tells an operation's outcome, whatever became of earlier attempts. */
 export const isFinal = (response) =>
   [200, 201].includes(response.code) || isMalformed(response) || response.done === 'not_by_this_call'
 
-/** Returns the response's fields and its HTTP status as `code`; `{}` if there is no response from the service. */
+/**
+ * Returns the response's fields and its HTTP status as `code`; `{}` if there is no response from the service. A denial
+ * signs the page out.
+ */
 export async function call(method, path, body, timeoutMs = 15_000) {
   const headers = body ? { 'content-type': 'application/json' } : {}
   const actor = `${user.role}:${user.number}`
@@ -155,6 +188,7 @@ export async function call(method, path, body, timeoutMs = 15_000) {
   if (!response) return {}
 
   const code = response.status
+  if (isDenied({ code })) deny()
   try {
     const fields = await response.json()
     if (fields.reason === 'SESSION_CHANGED') user.isConfirmed = isDev
@@ -245,11 +279,14 @@ function enter(number) {
   page.entered()
 }
 
-export function deny() {
+/** Signs the page out: it shows nothing of the user's, and takes no input. */
+function deny() {
   user.isDenied = true
   localStorage.removeItem(user.role)
   for (const kind of ['balance', 'vouchers']) localStorage.removeItem(storageKey(kind))
-  clearAccount(signedOut)
+  clearAccount(() => '')
+  find('dialog').close()
+  draw()
 }
 
 /** Loads the balance, and then a page of the history. While a response is overdue, the balance is shown as outdated. */
@@ -259,7 +296,6 @@ async function loadAccount() {
   const overdue = setTimeout(showOutdated, FRESH_MS)
   const found = await call('GET', paths.balance)
   clearTimeout(overdue)
-  if (isDenied(found)) return deny()
   if (found.code === 404) return clearAccount(page.noAccount)
   if (found.code !== 200) return showOutdated()
 
@@ -274,7 +310,6 @@ async function loadAccount() {
   const late = setTimeout(showOutdated, REFRESH_MS)
   const history = await call('GET', paths.history + (account.before ? `&before=${account.before}` : ''))
   clearTimeout(late)
-  if (isDenied(history)) deny()
   if (history.code === 200) account.history = history
 }
 
@@ -293,6 +328,9 @@ async function refreshNow() {
   draw()
 }
 
+/** Returns the lines of one kind on the loaded page of the history. */
+export const historyLines = (kind) => account.history?.transactions.filter((line) => line.kind === kind) ?? []
+
 /** Shows a page of the history. `describe` returns a line's `title`, and perhaps its `detail` and `action`. */
 export function drawHistory(describe) {
   const { transactions, earlier } = account.history ?? {}
@@ -300,7 +338,11 @@ export function drawHistory(describe) {
     const { title, detail, action } = describe(line)
     const isIncome = !line.amount.startsWith('-') && line.kind !== 'held'
     const amount = isIncome ? h('span.amount.in', `+${won(line.amount)}`) : h('span.amount', won(line.amount))
-    return h('li', h('div', title, h('small', time(line.at)), detail && h('small', detail)), action, amount)
+    // Only a shop's lines name the wallet.
+    const { id, wallet = user.number } = line
+    const number = ['payment', 'held', 'return'].includes(line.kind) && paymentNumber({ id, wallet })
+    const details = [time(line.at), number, detail].filter(Boolean).map((text) => h('small', text))
+    return h('li', h('div', title, details), action, amount)
   })
   const isEmpty = lines?.length === 0 && !earlier && !account.before
   fill(
@@ -404,6 +446,7 @@ function drawStatus() {
     )
   const unreachableBox =
     status === null &&
+    !user.isDenied &&
     message('held', t('서비스에 연결할 수 없습니다', 'The service can’t be reached'), advice.unreachable)
   const disruptionBox =
     troubled.length > 0 &&
@@ -441,7 +484,7 @@ export function draw() {
   find('language').lang = t('en', 'ko')
   find('enter').hidden = !isDev || Boolean(user.number)
   find('leave').hidden = !isDev || !user.number
-  find('home').hidden = !user.number
+  find('home').hidden = !user.number || user.isDenied
   fill('stranger', user.isDenied && message('bad', signedOut()))
   drawStatus()
   drawNotices()
@@ -480,6 +523,12 @@ export function start(definition) {
   find('archive').ontoggle = () => {
     if (find('archive').open) loadNotices()
   }
+  addEventListener('click', ({ target }) => {
+    if (target.closest('button')) suspendTaps()
+  })
+  addEventListener('pointerdown', () => {
+    if (document.body.classList.contains('taps-suspended')) suspendTaps()
+  })
   addEventListener('storage', ({ key, newValue }) => {
     // Another user has signed in, in another tab.
     if (!isDev && key === user.role && newValue && newValue !== user.number) location.reload()

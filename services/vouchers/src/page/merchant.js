@@ -15,6 +15,7 @@ import {
   fill,
   h,
   message,
+  paymentNumber,
   poll,
   start,
   t,
@@ -37,7 +38,7 @@ async function cancel({ id, wallet, amount, at }) {
   const isConfirmed = await confirm(
     t('이 결제를 취소할까요?', 'Cancel this payment?'),
     t('결제 취소', 'Cancel the payment'),
-    h('small', time(at)),
+    h('small', `${time(at)} · ${paymentNumber({ id, wallet })}`),
     h('p.sum', won(amount)),
     h(
       'p',
@@ -47,14 +48,15 @@ async function cancel({ id, wallet, amount, at }) {
       ),
     ),
   )
-  if (isConfirmed) submit({ ...request({ id, wallet, amount }, 'cancel'), payment: `${wallet} ${id}` }, outcome)
+  if (isConfirmed) submit(request({ id, wallet, amount }, 'cancel'), outcome)
 }
 
 const capture = (payment) => submit({ ...request(payment, 'capture'), isCapture: true }, outcome)
 
 /** Returns the request that performs `action` on a payment, with the fields that `outcome` needs. */
 function request({ id, wallet, amount }, action) {
-  return { id, amount, path: `/v1/payments/${id}/${action}`, body: { wallet, merchant: user.number } }
+  const body = { wallet, merchant: user.number }
+  return { id, amount, payment: `${wallet} ${id}`, path: `/v1/payments/${id}/${action}`, body }
 }
 
 const progress = () =>
@@ -74,6 +76,7 @@ function outcome(operation, response) {
 function outcomeMessage({ amount, payment, isCapture }, { status, reason }) {
   if (status === 'cancelled') cancelled.add(payment)
   if (isCapture && status === 'paid') {
+    if (cancelled.has(payment)) return message('bad', `${t('결제 취소됨', 'Payment cancelled')}: ${won(amount)}`)
     return message('well', `${t('매입했습니다', 'Captured and paid')}: ${won(amount)}`)
   }
   if (isCapture) {

@@ -23,12 +23,10 @@ import {
   call,
   change,
   day,
-  deny,
   draw,
   fill,
   find,
   h,
-  isDenied,
   isDisrupted,
   isFinal,
   isUnreachable,
@@ -39,7 +37,6 @@ import {
   read,
   refresh,
   service,
-  signedOut,
   storageKey,
   stored,
   sum,
@@ -137,7 +134,6 @@ async function present(text, action) {
 
   shown.check = await check(shown.code)
   shown.signature = await verify(shown)
-  if (isDenied(shown.check)) deny()
   if (note === shown) show()
 }
 
@@ -252,7 +248,6 @@ export async function sendQueue() {
 /** Returns why the note on the screen can't be accepted provisionally, if it can't. */
 function obstacle() {
   const earlier = redemptions().filter(({ serial, key }) => serial === note.serial && key !== note.key)
-  if (user.isDenied) return signedOut()
   if (refusal(note.check)) return why(refusal(note.check), note.check)
   if (note.signature === 'forged') return why('note_not_genuine')
   if (earlier.some(({ result }) => !result)) {
@@ -418,7 +413,7 @@ function verdictInOutage() {
 
   // The service may know a key that this page lacks, so its check overrules the signature.
   const isForged = note.signature === 'forged' && note.check.code !== 200
-  if (!mayRedeem || user.isDenied || isForged) return refusalMessage(obstacle(), retry)
+  if (!mayRedeem || isForged) return refusalMessage(obstacle(), retry)
   return noteMessage(
     'held',
     t('사용 처리된 뒤에만 받으세요', 'Don’t accept it until it is redeemed'),

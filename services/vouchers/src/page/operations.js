@@ -13,6 +13,8 @@
 //   `common.js`). If the gateway supplies no tag for the sign-in, an approval is valid for one immediate attempt.
 // * After `RESEND_MS` or a reload, an operation is sent only if the person has queued it. By then they may have paid in
 //   cash. No change of the phone's clock restarts the resending.
+// * A queued payment isn't sent while payments are down. The request could be booked much later, ahead of a withdrawal.
+// * An operation is `sending` only in the tab that sends it. Other tabs can't know whether that tab is still open.
 // * Without a valid approval, the page only looks the operation up or withdraws it.
 // * An operation's record is never rewritten. Each later fact is stored under a key of its own, so that no tab can
 //   overwrite what another tab has stored. A withdrawal overrules an approval, whichever is stored first.
@@ -23,11 +25,14 @@ import {
   REPEAT_MS,
   call,
   draw,
+  historyLines,
   isFinal,
   isMalformed,
+  isUnreachable,
   pause,
   read,
   refresh,
+  service,
   storageKey,
   storedKeys,
   user,
@@ -75,6 +80,7 @@ async function book(operation) {
   const isInDoubt = (other) => other.kind === 'refund' && other.purchase === purchase && other.wasSent && !other.result
   const mayBeRefunded = kind === 'refund' && operations().some(isInDoubt)
   record(key, 'wasSent')
+  draw()
   const response = await call(...REQUESTS[kind](operation).booking)
   // The refusal of a refund isn't final, so an earlier attempt that is still on its way can yet be booked.
   if (mayBeRefunded && response.code === 422) {
@@ -122,7 +128,7 @@ function stateOf({ key, result, isWithdrawn, isAbandoned, approval }) {
   if (approval.isQueued) return 'queued'
   // The age is negative if the phone's clock was set back.
   const ageMs = Date.now() - approval.at
-  if (ageMs >= 0 && ageMs < RESEND_MS) return 'sending'
+  if (ageMs >= 0 && ageMs < RESEND_MS) return approvedHere.has(key) ? 'sending' : 'undecided'
   dropApproval(key)
   return 'undecided'
 }
@@ -145,6 +151,16 @@ export const openOperations = (kind) => operations().filter((each) => each.kind 
 
 const keyOf = ({ kind, merchant = '', id }) => storageKey('operation', `${kind} ${merchant} ${id}`)
 export const isUsed = (merchant, id) => Boolean(read(keyOf({ kind: 'payment', merchant, id })))
+
+/** Updates the outcomes of the payments that the history shows as returned, and of the purchases that were refunded. */
+export function recordReversals() {
+  for (const { key, kind, id, merchant, result } of operations()) {
+    const isReturned = historyLines('return').some((line) => line.id === id && line.merchant?.number === merchant)
+    if (result?.status === 'paid' && isReturned) write(`result ${key}`, { ...result, status: 'cancelled' })
+    const isRefunded = kind === 'purchase' && historyLines('refund').some((line) => line.id === id)
+    if (result?.status === 'done' && isRefunded) write(`result ${key}`, { ...result, status: 'refunded' })
+  }
+}
 
 /** Stores a new operation of the user, without an approval. Returns its key. */
 export function store(operation) {
@@ -169,17 +185,16 @@ export const canQueue = () => Boolean(user.session)
 export async function approve(key, isQueued = false) {
   write(`approval ${key}`, { session: user.session, at: Date.now(), isQueued: isQueued && canQueue() })
   if (isQueued) navigator.storage?.persist?.()
+  approvedHere.add(key)
   draw()
 
-  approvedHere.add(key)
-  const firstAttempt = send(key)
-  if (!user.session) approvedHere.delete(key)
-  await firstAttempt
-  while (approvedHere.has(key) && load(key).state === 'sending') {
+  await send(key)
+  if (!user.session) dropApproval(key)
+  while (load(key).state === 'sending') {
     await pause(REPEAT_MS)
     await send(key)
   }
-  if (!user.session) dropApproval(key)
+  approvedHere.delete(key)
   draw()
   return load(key)
 }
@@ -219,11 +234,14 @@ async function send(key) {
   refresh()
 }
 
+/** Returns whether the service has reported that payments work, at least in part. */
+const acceptsPayments = () => !isUnreachable() && ['ok', 'degraded'].includes(service.status?.payment)
+
 /** Returns the function that makes an operation's next request, if it needs one. */
-function nextRequest({ key, state, isScanned, result, isReported }) {
+function nextRequest({ state, isScanned, result, isReported }) {
   if (state === 'finished') return isScanned && result.code === 422 && !isReported && reportRefusal
   if (state === 'abandoned') return
   if (state === 'withdrawing') return withdraw
-  const isApproved = state === 'queued' || (state === 'sending' && approvedHere.has(key))
-  return isApproved ? book : lookUp
+  if (state === 'queued') return acceptsPayments() && book
+  return state === 'sending' ? book : lookUp
 }

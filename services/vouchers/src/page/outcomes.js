@@ -2,6 +2,7 @@
 //
 // Invariants
 // * Only a payment is ever shown as withdrawn, and only after the service has confirmed that it can never be booked.
+// * An operation that was ever sent isn't shown as unsent. One that was never sent isn't shown as in doubt.
 // * A button that approves an operation is in the same message as the amount that the person will be charged.
 //
 // Not here: the states themselves (`operations.js`).
@@ -18,6 +19,7 @@ import {
   message,
   moment,
   notDone,
+  paymentNumber,
   t,
   tell,
   user,
@@ -75,7 +77,7 @@ async function abandon(operation) {
     'An earlier attempt may have gone through, or may still go through. It will then appear in your history.',
   )
   const question = t('이 요청을 다시 보내지 않을까요?', 'Stop asking about this request?')
-  const details = [h('small', subject(operation)), h('p.sum', won(operation.amount)), h('p', text)]
+  const details = [h('small', subject(operation)), h('p.sum', won(operation.amount)), operation.wasSent && h('p', text)]
   if (await confirm(question, abandonLabel(), ...details)) decline(operation)
 }
 
@@ -110,6 +112,8 @@ function subject({ kind, merchant, name, price, rest }) {
   return shopName(merchant, name)
 }
 
+const mayBeBooked = () => t('이미 처리되었을 수도 있습니다.', 'It may have gone through.')
+
 /** Returns the tone, the title, the text and the buttons of the message about an operation. */
 function describe(operation) {
   switch (operation.state) {
@@ -121,26 +125,28 @@ function describe(operation) {
       }
     case 'undecided':
       return {
-        title: t('처리 여부 미확인', 'Outcome not known'),
+        title: operation.wasSent ? t('처리 여부 미확인', 'Outcome not known') : t('전송되지 않음', 'Not sent'),
         text: question(operation),
         buttons: [approveButton(operation), withdrawButton(operation) || choice(operation, abandonLabel(), abandon)],
       }
-    case 'queued':
-      return {
-        title: t('전송 대기', 'Waiting to be sent'),
-        text: t(
-          '복구된 뒤 이 페이지가 열려 있을 때 결제됩니다. 다른 방법으로 냈다면 철회하세요.',
-          'It will be sent when the service is back and this page is open. Withdraw it if you paid another way.',
-        ),
-        buttons: withdrawButton(operation),
-      }
+    case 'queued': {
+      const plan = t(
+        '복구된 뒤 이 페이지가 열려 있을 때 결제됩니다. 다른 방법으로 냈다면 철회하세요.',
+        'It will be completed when the service is back and this page is open. Withdraw it if you paid another way.',
+      )
+      const buttons = withdrawButton(operation)
+      if (!operation.wasSent) return { title: t('전송 대기', 'Waiting to be sent'), text: plan, buttons }
+      return { title: t('전송됨, 결과 미확인', 'Sent, not confirmed'), text: `${mayBeBooked()} ${plan}`, buttons }
+    }
     case 'withdrawing':
       return {
         title: t('철회 확인 중', 'Withdrawal not confirmed yet'),
-        text: t(
-          '이 결제는 다시 보내지 않습니다. 이미 결제되었는지는 복구된 뒤 여기에 표시됩니다.',
-          'It won’t be sent again. When the service is back, this page will show whether it had already gone through.',
-        ),
+        text: operation.wasSent
+          ? t(
+              '이 결제는 다시 보내지 않습니다. 이미 결제되었는지는 복구된 뒤 여기에 표시됩니다.',
+              'It won’t be sent again. When the service is back, this page will show whether it had gone through.',
+            )
+          : t('이 결제는 보내지 않았고, 앞으로도 보내지 않습니다.', 'It hasn’t been sent, and won’t be.'),
       }
     case 'finished': {
       const outcome = { payment: paymentOutcome, purchase: purchaseOutcome, refund: refundOutcome }[operation.kind]
@@ -150,13 +156,12 @@ function describe(operation) {
 }
 
 /** Returns the text that asks the person whether to send an operation again. */
-function question({ kind, session, refusal }) {
+function question({ kind, session, refusal, wasSent, approval }) {
+  const mayBeSentByOtherTab = approval?.session === user.session
   const sentences = [
     refusal && `${t('마지막 요청은 거절되었습니다', 'The last attempt was refused')}: ${why(refusal) ?? refusal}.`,
-    t(
-      '이미 처리되었을 수도 있습니다. 선택하기 전에는 다시 보내지 않습니다.',
-      'It may have gone through. It won’t be sent again unless you choose to.',
-    ),
+    wasSent && mayBeBooked(),
+    !mayBeSentByOtherTab && t('선택하기 전에는 보내지 않습니다.', 'Nothing will be sent until you choose.'),
     (!session || session !== user.session) &&
       t('본인이 한 요청이 아니라면 승인하지 마세요.', 'Don’t approve it unless you made it yourself.'),
     kind === 'payment' && t('다른 방법으로 냈다면 철회하세요.', 'Withdraw it if you paid another way.'),
@@ -211,7 +216,8 @@ function operationMessage(operation) {
   const rest = amount === operation.amount && operation.rest
   const { tone = 'held', title, text, buttons } = describe(operation)
   const details = h('small', `${subject({ ...operation, price, rest })} · ${moment(operation.at)}`)
-  return message(tone, `${title}: ${won(amount)}`, details, text, buttons && h('div.actions', buttons))
+  const number = operation.kind === 'payment' && h('small', paymentNumber(operation))
+  return message(tone, `${title}: ${won(amount)}`, details, number, text, buttons && h('div.actions', buttons))
 }
 
 /** Shows the open operations and the outcomes that the person hasn't seen, newest first. */

@@ -14,14 +14,12 @@ import {
   call,
   confirm,
   day,
-  deny,
   draw,
   drawHistory,
   facts,
   fill,
   find,
   h,
-  isDenied,
   loadTerms,
   message,
   newId,
@@ -38,7 +36,7 @@ import {
   won,
   write,
 } from '/common.js'
-import { isUsed, openOperations, operations, sendOperations } from '/operations.js'
+import { isUsed, openOperations, operations, recordReversals, sendOperations } from '/operations.js'
 import { drawOperations, isPayLaterOffered, payLaterLabel, startOperation } from '/outcomes.js'
 import { noAccount, refundRule, shopName, why } from '/reasons.js'
 
@@ -130,9 +128,10 @@ async function pay({ merchant, amount }) {
   scanned = undefined
   // A shop can show an old id with another amount, and a code can be open in two tabs.
   if (isUsed(merchant, id)) return tell(() => message('bad', t('다시 결제하지 않았습니다', 'Not sent'), why('sale_used')))
-  const result = await startOperation({ kind: 'payment', id, merchant, amount, name, isScanned }, isTemporary)
-  // A refusal is final for its id, so a sale needs a new code.
-  if (result?.reason && !isScanned) refill('pay', { merchant, amount })
+  startOperation({ kind: 'payment', id, merchant, amount, name, isScanned }, isTemporary).then((result) => {
+    // A refusal is final for its id, so a sale needs a new code.
+    if (result?.reason && !isScanned) refill('pay', { merchant, amount })
+  })
 }
 
 /** Puts the values of a refused operation back into its form, so that the user can correct them. */
@@ -193,10 +192,11 @@ async function buy({ amount }) {
   if (!isConfirmed || wallet !== user.number) return draw()
 
   find('buy').reset()
-  const result = await startOperation({ kind: 'purchase', id: newId(), amount, price })
-  if (result?.reason) refill('buy', { amount })
-  if (result?.reason === 'price_increased') await loadTerms()
-  draw()
+  startOperation({ kind: 'purchase', id: newId(), amount, price }).then(async (result) => {
+    if (result?.reason) refill('buy', { amount })
+    if (result?.reason === 'price_increased') await loadTerms()
+    draw()
+  })
 }
 
 // Vouchers
@@ -208,7 +208,6 @@ async function loadVouchers() {
   const key = storageKey('vouchers')
   vouchersAskedFor = balance
   const found = balance ? await call('GET', `/v1/wallets/${user.number}/vouchers`) : {}
-  if (isDenied(found)) deny()
   if (balance !== vouchersAskedFor || key !== storageKey('vouchers')) return
   vouchers = { ...found, hasFailed: Boolean(balance) && found.code !== 200 }
   if (found.code === 200) write(key, { vouchers: found.vouchers, at: Date.now() - found.age_ms })
@@ -389,6 +388,7 @@ start({
     lookUpShop(merchant.value)
   },
   refreshed: () => {
+    recordReversals()
     sendOperations()
     loadVouchers()
   },

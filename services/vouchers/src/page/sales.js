@@ -11,6 +11,8 @@
 // * A sale is paid only if the service reports one payment under its id that has the status `paid` and covers the whole
 //   amount. The customer can change the amount and the method, so nothing else counts.
 // * Any other payment under a sale's id is shown, and can be cancelled.
+// * A payment that was typed in has an id of its own, and may be another customer's. It is shown with each open sale of
+//   its amount, and never closes one.
 
 import {
   account,
@@ -22,11 +24,13 @@ import {
   fill,
   find,
   h,
+  historyLines,
   isDisrupted,
   message,
   moment,
   newId,
   onSubmit,
+  paymentNumber,
   read,
   refresh,
   service,
@@ -71,6 +75,14 @@ function settlement(sale) {
 function surplus(sale) {
   const settling = settlement(sale)
   return standing(sale).filter((payment) => payment !== settling)
+}
+
+/** Returns the payments of a sale's amount that have arrived since the sale began, without a code of this phone. */
+function paymentsWithoutCode(sale) {
+  const isReturned = ({ id, wallet }) => historyLines('return').some((line) => line.id === id && line.wallet === wallet)
+  return historyLines('payment')
+    .filter(({ amount, at }) => amount === sale.amount && BigInt(at) >= BigInt(sale.at) * 1_000_000n)
+    .filter((payment) => !read(storageKey('sale', payment.id)) && !isReturned(payment))
 }
 
 /** Returns whether a sale is open, or has a failure or a payment that the shop hasn't seen. */
@@ -204,6 +216,14 @@ function qrCode({ merchant, amount, id }) {
 
 /** Returns the tone, the title and the text of the message about an open sale. */
 function describeOpen(sale) {
+  const numbers = paymentsWithoutCode(sale).map((payment) => h('p', h('b', paymentNumber(payment))))
+  if (numbers.length > 0) {
+    const advice = t(
+      '고객의 화면에 같은 결제 번호가 있으면 이미 결제된 것입니다. 다시 받지 말고 ‘판매 취소’로 이 코드를 닫으세요. 결제는 유지됩니다.',
+      'If your customer’s page shows the same number, they have paid. Then discard this sale: you keep the payment.',
+    )
+    return ['held', t('코드 없이 들어온 결제 있음', 'Payment received without this code'), ...numbers, advice]
+  }
   const risk = t(
     '금액이 확보되지 않으므로 결제가 들어오지 않으면 가맹점의 손실입니다. 현금을 보증금으로 받아 둘 수 있습니다.',
     'Nothing is reserved, so you bear the loss if the payment never arrives. You can take a cash deposit.',
@@ -234,7 +254,8 @@ function describeClosed(sale) {
   const deposit = sale.isProvisional && t('보증금을 받았다면 돌려주세요.', 'Return the deposit, if you took one.')
   if (surplus(sale).length > 0) return ['bad', t('중복 결제', 'Paid more than once'), advice, deposit]
   const excess = t(`고객이 ${won(payment.amount)}을 결제했습니다.`, `The customer has paid ${won(payment.amount)}.`)
-  return ['well', t('결제 완료', 'Paid'), payment.amount !== sale.amount && excess, deposit]
+  const number = h('small', paymentNumber({ ...payment, id: sale.id }))
+  return ['well', t('결제 완료', 'Paid'), number, payment.amount !== sale.amount && excess, deposit]
 }
 
 /** Creates the line of a payment that doesn't settle its sale, with the button that cancels it. */
@@ -250,6 +271,7 @@ function surplusLine(sale, payment, cancel) {
       status === 'held' && h('small', t('카드 승인, 아직 미결제', 'Card hold, not paid yet')),
       isPartial && h('small', t('판매 금액보다 적음', 'Less than the sale amount')),
       h('small', time(at)),
+      h('small', paymentNumber({ id: sale.id, wallet })),
     ),
     button(t('취소', 'Cancel'), onclick, { value: `${wallet} ${sale.id}`, disabled: isBusy() }),
   )

@@ -130,7 +130,7 @@ class Story {
     }
     await advanceClock(phone, 31_000);
     await phone.comeBack();
-    await phone.shows("payments", new RegExp(`Outcome not known.*${button}`));
+    await phone.shows("payments", new RegExp(`(Outcome not known|Not sent).*${button}`));
     assert.equal(await balanceOf(this.wallet), "20000", "it was booked without consent");
   }
 
@@ -212,6 +212,7 @@ test("a stranger can't queue a payment on a signed-out phone in flight mode", { 
   story.gateway.loses = NOTHING;
   await story.signIn();
   await story.assertAsks("Don’t approve it unless you made it yourself");
+  assert.doesNotMatch(await story.phone.page.innerText("#payments"), /may have gone through/);
   await inspect(story.phone.page, "person-another-sign-in");
   await story.phone.tap("payments", "Withdraw").then(story.phone.confirm);
   await story.assertEnds("Withdrawn: ₩5,000", "20000");

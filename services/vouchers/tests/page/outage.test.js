@@ -214,7 +214,7 @@ test("a shop learns that a temporary payment was refused or withdrawn, also in a
     await phone.shows("status", "Payments: disrupted");
     await phone.submit("pay", {});
     await phone.tap("dialog", "Pay when the service is back");
-    await phone.shows("payments", `Waiting to be sent: ₩${Number(amount).toLocaleString("en")}`);
+    await phone.shows("payments", `Sent, not confirmed: ₩${Number(amount).toLocaleString("en")}`);
   }
   await phone.tap("payments", "Withdraw").then(phone.confirm);
   await repairNetwork(phone);

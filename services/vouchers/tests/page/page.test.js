@@ -78,7 +78,7 @@ test("a balance that can't be refreshed isn't called up to date, and is removed 
   await shows("balance", "50,000");
   await page.route("**/v1/wallets/11", (route) => route.fulfill({ status: 401, body: "<p>Unauthorized" }));
   await comeBack();
-  await shows("age", "Sign in again");
+  await shows("stranger", "Sign in again");
   assert.deepEqual(await page.locator("#balance, #vouchers, #history").allTextContents(), ["", "", ""]);
   await end();
 });
@@ -206,7 +206,9 @@ test("a payment outlives its service and its quorum, and the balance is always t
     await shows("dialog", "name can’t be loaded");
     await confirm();
     await shows("payments", "Waiting for the outcome");
-    await other.page.locator("#pay button:disabled").waitFor();
+    await page.locator("#pay button:disabled").waitFor();
+    await other.shows("payments", "Outcome not known");
+    assert.doesNotMatch(await other.page.innerText("#payments"), /Nothing will be sent/);
     await other.page.close();
   });
   await page.unrouteAll();

@@ -203,8 +203,8 @@ function collectFaults(context, address) {
  * what a gateway adds.
  */
 export async function telephone(locale, address, path, extraHTTPHeaders) {
-  const viewport = { width: 390, height: 844 };
-  const context = await browser.newContext({ viewport, locale, timezoneId: "Asia/Seoul", extraHTTPHeaders });
+  const screen = { viewport: { width: 390, height: 720 }, hasTouch: true };
+  const context = await browser.newContext({ ...screen, locale, timezoneId: "Asia/Seoul", extraHTTPHeaders });
   context.setDefaultTimeout(DEADLINE_MS);
   const faults = collectFaults(context, address);
 
@@ -215,13 +215,15 @@ export async function telephone(locale, address, path, extraHTTPHeaders) {
   const openTab = async (path) => {
     const page = await context.newPage();
     await page.goto(`http://${address}${path}`);
-    const tap = (id, name) => page.locator(`#${id}`).getByRole("button", { name }).first().click();
+    // Playwright's `tap` waits until the button takes taps again.
+    const tap = (id, name) => page.locator(`#${id}`).getByRole("button", { name }).first().tap();
     const submit = async (form, fields) => {
-      if (form === "pay" || form === "buy") await page.locator(`.tabs [value=${form}]`).click();
+      const isInTab = form === "pay" || form === "buy";
+      if (isInTab && (await page.locator(`#${form}`).isHidden())) await page.locator(`.tabs [value=${form}]`).tap();
       for (const [name, value] of Object.entries(fields)) await page.locator(`#${form} [name=${name}]`).fill(value);
-      await page.locator(`#${form} .primary`).click();
+      await page.locator(`#${form} .primary`).tap();
     };
-    const confirm = () => page.locator("#dialog .primary").click();
+    const confirm = () => page.locator("#dialog .primary").tap();
     const shows = async (id, text, timeout) => {
       try {
         await page.locator(`#${id}`, { hasText: text }).waitFor({ timeout });
