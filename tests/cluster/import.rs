@@ -2,6 +2,8 @@
 //!
 //! Not here: what needs no cluster (`ops/cli/tests/command.rs`).
 
+mod statements;
+
 use std::{fs, process::Output};
 
 use jangbu_tests::{Cluster, Settings, until};

@@ -71,7 +71,7 @@ def test_payments_continue_through_an_upgrade_and_its_rollback(cluster):
     (cluster.directory / "eur.toml").write_text(DECLARATION)
     hold(cluster, "held-by-old")
     cluster.jangbu("load", "--transactions", "--count", 500)
-    backup = cluster.spawn(*cluster.command("backup", "run", "backup", "--follow"))
+    backup = cluster.spawn(*cluster.command("backup", "run", "backup", "--follow"), JANGBU_BACKUP_UNENCRYPTED="true")
     wait_for("a full backup", lambda: "following its log" in backup.output())
     loads = [Load(cluster, OLD), Load(cluster, NEW)]
     let_each_node_lead(cluster, loads)
@@ -308,9 +308,9 @@ class Cluster(World):
     def data_dir(self, node):
         return self.directory / f"jangbu-dev/node-{node}/data"
 
-    def spawn(self, binary, *arguments):
+    def spawn(self, binary, *arguments, **environment):
         """Starts a process, and asks the kernel which binary the process runs."""
-        process = super().spawn(binary, *arguments)
+        process = super().spawn(binary, *arguments, **environment)
         assert Path(f"/proc/{process.child.pid}/exe").samefile(binary)
         return process
 

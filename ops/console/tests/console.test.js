@@ -277,9 +277,9 @@ test("a statement's balances lead from the beginning to the ledger's balance, in
 
 /** The cells of a line of CSV; `="5"` is the text 5. */
 function cells(line) {
-  return [...`,${line}`.matchAll(/,(?:"((?:[^"]|"")*)"|([^,]*))/g)].map(
-    ([, quoted, plain]) => quoted?.replaceAll('""', '"') ?? plain,
-  );
+  return [...`,${line}`.matchAll(/,(?:"((?:[^"]|"")*)"|([^,]*))/g)]
+    .map(([, quoted, plain]) => quoted?.replaceAll('""', '"') ?? plain)
+    .map((cell) => cell.match(/^="(.*)"$/)?.[1].replaceAll('""', '"') ?? cell);
 }
 
 test("an account and a transfer show their author", async () => {

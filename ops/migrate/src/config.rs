@@ -83,6 +83,8 @@ pub struct Migration {
     /// The other tables that the queries may read.
     pub writable: Vec<String>,
     pub failback: BTreeMap<Change, String>,
+    /// The cluster whose declarations were read. The ids of a file's rows are looked up in it.
+    client: Option<Client>,
 }
 
 pub enum Source {
@@ -94,7 +96,7 @@ impl Migration {
     /// Reads and validates a migration's file. Doesn't connect to the source.
     pub fn read(path: &Path) -> Result<Migration, Failure> {
         let invalid = |reason: &str| Failure::usage(format!("{}: {reason}", path.display()));
-        let text = small_file::read(path)?;
+        let text = small_file::read_toml(path)?;
         let file: File = toml::from_str(&text).map_err(|error| {
             invalid(&toml_reason(&text, error)).advise("see `jangbu migrate --help` for an example")
         })?;
@@ -165,12 +167,14 @@ impl Migration {
             write_block: file.write_block,
             writable: file.writable,
             failback: file.failback,
+            client: None,
         })
     }
 
     /// Reads the cluster's declarations, with which the source is read from then on. Blocks on a quorum.
     pub async fn read_declarations(&mut self, client: &Client) -> Result<(), Failure> {
         let charts = charts::read(client).await?;
+        self.client = Some(client.clone());
         match &mut self.source {
             Source::Postgres(postgres) => declarations::apply(&charts, &mut postgres.reading),
             Source::Files { reading, .. } => declarations::apply(&charts, reading),
@@ -191,7 +195,7 @@ impl Migration {
     pub async fn read_all(&self) -> Result<(Extract, Option<String>), Failure> {
         match &self.source {
             Source::Files { accounts, transfers, reading } => {
-                Ok((csv_files::read_files(transfers, Some(accounts), reading, true)?, None))
+                Ok((csv_files::read_history(transfers, accounts, reading, self.client.as_ref()).await?, None))
             }
             Source::Postgres(postgres) => {
                 let spinner = progress::spinner("reading the source");

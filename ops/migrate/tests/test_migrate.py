@@ -429,8 +429,8 @@ class Assess(Case):
         bank.configure("owner", transfers=TRANSFERS.replace(" FROM", f", '{composed}' AS reference FROM"))
         self.assertIn("the ledger's text isn't in Unicode normalization form", bank.migrate("cutover", code=3).stderr)
         header = "Text,debit_account_id,credit_account_id,amount,ledger,code"
-        for options in (["--id-from", "Text"], ["--map", "id=Text", "--text-ids"]):
-            for text, code in ((composed, 0), (decomposed, 2)):
+        for options, decomposed_code in ((["--id-from", "Text"], 0), (["--map", "id=Text", "--text-ids"], 2)):
+            for text, code in ((composed, 0), (decomposed, decomposed_code)):
                 (bank.directory / "rows.csv").write_text(f"{header}\n{text},2,3,1,{LEDGER},1\n", "utf-8")
                 bank.command("jangbu", "import", "rows.csv", "--format", "csv", *options, code=code)
 

@@ -61,7 +61,9 @@ fn parse_name(text: &str) -> Result<Text, String> {
     }
     // Rows such as `1,23457E+17;Shop` have both separators, so a semicolon may be the border of another column.
     let has_word = |part: &str| part.contains(char::is_alphabetic) && !cell::is_rounded(part);
-    if !text.split(';').all(has_word) {
+    // Shops have names such as `1004`. Three digits may follow a thousands separator, and more than four may be a date.
+    let is_numeric_name = matches!(text.len(), 1 | 2 | 4) && text.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_numeric_name && !text.split(';').all(has_word) {
         return Err("must contain a word, on both sides of any semicolon; check whether a spreadsheet has saved a \
                     number, a date, `?` or another column here"
             .into());

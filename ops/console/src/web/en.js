@@ -191,7 +191,7 @@ export default {
   "problem.backup_stale.do": "Check that `jangbu backup run` is still running.",
   "problem.backup_never.title": "The cluster has no backup",
   "problem.backup_never.effect": "The data is replicated across the nodes, but an operator error or a disaster affecting all data centres could destroy all of it.",
-  "problem.backup_never.do": "Run `jangbu backup run` to create a backup. Add `--follow` to back up continuously.",
+  "problem.backup_never.do": "Run `jangbu backup run` with `--key-file` to create a backup. Add `--follow` to back up continuously.",
   "problem.identities_suspended.title": "Some identities are suspended",
   "problem.identities_suspended.effect": "The cluster refuses every call from these identities: {detail}.",
   "problem.identities_suspended.do": "To resume an identity, run `jangbu resume identity IDENTITY`.",

@@ -191,7 +191,7 @@ export default {
   "problem.backup_stale.do": "`jangbu backup run`이 실행 중인지 확인하세요.",
   "problem.backup_never.title": "백업이 없습니다",
   "problem.backup_never.effect": "노드들은 서로의 사본을 갖고 있습니다. 하지만 모든 데이터 센터에 재해가 나거나 실수가 있으면 모두 잃습니다.",
-  "problem.backup_never.do": "`jangbu backup run`으로 백업하고, `--follow`로 계속 이어 갑니다.",
+  "problem.backup_never.do": "`jangbu backup run`에 `--key-file`을 지정해 백업하고, `--follow`로 계속 이어 갑니다.",
   "problem.identities_suspended.title": "정지된 ID가 있습니다",
   "problem.identities_suspended.effect": "클러스터가 다음 ID의 모든 호출을 거부합니다: {detail}.",
   "problem.identities_suspended.do": "정지를 해제하려면 `jangbu resume identity IDENTITY`를 실행하세요.",

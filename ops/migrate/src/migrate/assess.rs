@@ -135,7 +135,7 @@ fn warning_of_running_balances(extract: &Extract) -> Option<String> {
     Some(format!(
         "transfers: {count} recorded balances don't match the preceding rows. Most likely, `position` doesn't reflect \
          the order in which the rows changed the balances, because `now()` returns the transaction's start time. Use a \
-         sequence value that is assigned while the accounts are locked, or omit the balance columns"
+         sequence value that is assigned while the accounts are locked"
     ))
 }
 

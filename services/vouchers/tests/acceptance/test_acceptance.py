@@ -369,6 +369,7 @@ class Commands(unittest.TestCase):
                         series="A",
                         amount=1,
                         count=2,
+                        out="refused.csv",
                     )
                     | changes
                 )
@@ -414,17 +415,17 @@ class Commands(unittest.TestCase):
             refused(5, "reader", "settle", role="reader")
             file = scheme.vouchers("settle").stdout
             answer = scheme.answer(file)
-            refused_answer(2, "line 2: the last line must contain the total", answer[: answer.index("total")])
-            refused_answer(2, "line 3: the rows add up to", answer.replace(",10000", ",20000", 1))
-            refused_answer(7, "line 2: no payout .*nothing was booked", answer.replace(",10000", ",20000"))
-            refused_answer(7, "line 2: record must be paid or rejected", file)
+            refused_answer(2, "bad.csv: the last row must contain the total", answer[: answer.index("total")])
+            refused_answer(2, "line 3, the rows add up to", answer.replace(",10000", ",20000", 1))
+            refused_answer(7, r"id \d+: no payout .*nothing was booked", answer.replace(",10000", ",20000"))
+            refused_answer(7, r"id \d+: record must be paid or rejected", file)
             # The bank has paid, and the ledger doesn't know yet.
             audit = scheme.vouchers("audit", "--bank", scheme.bank, code=3)
             self.assertIn("the bank has", audit.stdout)
             self.assertIn("response with `settle --result`", audit.stderr)
             scheme.write("answer.csv", answer)
             scheme.vouchers("settle", "--result", "answer.csv")
-            refused_answer(7, "line 2: the opposite response", answer.replace("paid", "rejected"))
+            refused_answer(7, r"id \d+: the opposite response", answer.replace("paid", "rejected"))
             scheme.audit()
 
             scheme.jangbu("dev", "stop")
@@ -449,15 +450,15 @@ class Commands(unittest.TestCase):
 
     def test_a_merchants_trade_is_in_its_accounts_and_cannot_be_changed(self):
         with Scheme(nodes=1) as scheme:
-            scheme.write("shops", "12/5,Fruit/vegetables, fresh\n")
+            scheme.write("shops", '12/5,"Fruit/vegetables, fresh"\n')
             scheme.vouchers("setup", "--merchants", "shops")
             self.assertIn("\n12,", scheme.vouchers("ids", "--merchants", "shops").stdout)
             self.assertEqual(scheme.balance(12)["name"], "Fruit/vegetables, fresh")
             accounts = json.loads(scheme.jangbu("account", "show", *scheme.accounts(12)))
             self.assertEqual([account["user_data_32"] for account in accounts], [5] * 3)
             for line, code, cause in [
-                ("12/6,Fruit/vegetables, fresh", 7, "different name or trade"),
-                ("13/fruit", 2, "the trade must be"),
+                ('12/6,"Fruit/vegetables, fresh"', 7, "different name or trade"),
+                ("13/fruit", 2, "with a trade below"),
             ]:
                 scheme.write("shops", line)
                 self.assertIn(cause, scheme.vouchers("setup", "--merchants", "shops", code=code).stderr)
