@@ -16,7 +16,10 @@ use jangbu_raft_store::{
 };
 use openraft::{EntryPayload, storage::RaftStateMachine};
 
-use crate::{harness::*, snapshots::transfer_and_install};
+use crate::{
+    harness::*,
+    snapshots::{raise_version, transfer_and_install},
+};
 
 /// The same requests on books that keep everything in memory.
 pub(crate) struct Model {
