@@ -4,7 +4,7 @@
  */
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 
 import { test } from "../../../../tests/browser/harness.js";
 import { DEADLINE_MS, SHOPS, admin, bank, buy, dev, expect, file, inspect, jangbu, ledger, service, signedIn, succeed, withoutService } from "./service.js";
@@ -17,7 +17,10 @@ let next = 1;
 /** Prints notes of 10,000 won, and sells them. */
 async function sell(count) {
   const options = ["--terms", file("terms.toml"), "--secret-file", file("secret"), "--signing-key", file("sign.key"), "--url", `http://${service.address}`];
-  const csv = succeed(["paper", "print", ...options, "--series", "2026-A", "--amount", "10000", "--first", `${next}`, "--count", `${count}`]);
+  const out = file(`notes-${next}.csv`);
+  options.push("--series", "2026-A", "--amount", "10000", "--first", `${next}`, "--count", `${count}`);
+  succeed(["paper", "print", ...options, "--out", out]);
+  const csv = readFileSync(out, "utf8");
   const notes = csv.trim().split("\n").slice(1).map((row) => row.split(",")).map(([serial, , short, url]) => ({ serial, short, url, code: url.split("#")[1] }));
   await expect(201, "operator", `PUT /v1/paper-sales/${next}`, { wallet: `${next}`, serials: notes.map(({ serial }) => serial) });
   next += count;

@@ -5,7 +5,7 @@
  */
 
 import assert from "node:assert/strict";
-import { statSync, writeFileSync } from "node:fs";
+import { readFileSync, statSync, writeFileSync } from "node:fs";
 
 import { test } from "../../../../tests/browser/harness.js";
 import {
@@ -171,7 +171,8 @@ test("every command refuses another secret", { timeout: 2 * DEADLINE_MS }, () =>
 });
 
 test("a wallet that is imported under the printed ids can pay", { timeout: DEADLINE_MS }, async () => {
-  const [wallet, account, trust, opening] = succeed(["ids", ...ledger("reader"), "--wallets", "-"], "40\n").split("\n")[1].split(",");
+  succeed(["ids", ...ledger("reader"), "--wallets", "-", "--out", file("ids.csv")], "40\n");
+  const [wallet, account, trust, opening] = readFileSync(file("ids.csv"), "utf8").split("\n")[1].split(",");
   writeFileSync(file("accounts.csv"), `id,user_data_128,ledger,code,flags\n${account},${wallet},410,1,debits_must_not_exceed_credits\n`);
   writeFileSync(file("transfers.csv"), `id,debit_account_id,credit_account_id,amount,ledger,code,reference\n${opening},${trust},${account},5000,410,6,${account}\n`);
   jangbu("import", file("transfers.csv"), "--format", "csv", "--accounts", file("accounts.csv"), ...credential("writer"));
