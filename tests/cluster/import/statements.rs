@@ -35,13 +35,37 @@ async fn a_statement_that_is_stored_under_its_spelling_ids_is_not_booked_again()
 
     let options = format!("{OUTGOING} --id-from Text");
     assert_eq!(loaded(&import(SUCCESS, &cluster, UNLIMITED, ORIGINAL, &options)), (0, 2));
-    for dry_run in ["--dry-run", ""] {
-        for file in [SAVED_AGAIN, ORIGINAL.replace("4.50", "4.5").as_str()] {
-            import(CONFLICT, &cluster, UNLIMITED, file, &format!("{options} {dry_run}"));
-        }
-    }
-    let longer = format!("{ORIGINAL}2020-12-02,Coffee,4.50\n");
+    assert_eq!(loaded(&import(SUCCESS, &cluster, UNLIMITED, SAVED_AGAIN, &options)), (0, 2));
+    let longer = format!("{SAVED_AGAIN}2020-12-02,Coffee,4.5\n");
     assert_eq!(loaded(&import(SUCCESS, &cluster, UNLIMITED, &longer, &options)), (1, 2));
+    assert_eq!(loaded(&import(SUCCESS, &cluster, UNLIMITED, NEXT_MONTH, &options)), (2, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_whose_id_has_changed_is_refused() {
+    let cluster = one_node().await;
+    let accounts = "--set debit_account_id=1 --set credit_account_id=2 --set ledger=1 --set code=1 --map amount=Out";
+    let dated = "--id-from Date --id-from Text";
+    // Each case has its own amount, so that the cases have no twins in common.
+    for (rows, options, rows_again, options_again) in [
+        ("2020-03-01 10:00:16,a,1", dated, "2020-03-01 10:00,a,1", dated),
+        ("2020-03-01,b,2", dated, "20200301,b,2", dated),
+        ("2020-03-01,c,3", dated, "2020-03-01,c (booked),3\n2020-03-02,new,9", dated),
+        ("2020-03-01,d,4", "--id-from Text", "2020-03-01,d,4", "--id-from Text --id-from Out"),
+        (
+            "03/01/2020,e,5\n03/02/2020,f,6",
+            "--id-from Date --date-order dmy",
+            "03/01/2020,e,5\n03/02/2020,f,6",
+            "--id-from Date --date-order mdy",
+        ),
+    ] {
+        let import_rows = |code: i32, rows: &str, options: &str| {
+            import(code, &cluster, UNLIMITED, &format!("Date,Text,Out\n{rows}\n"), &format!("{accounts} {options}"))
+        };
+        import_rows(SUCCESS, rows, options);
+        let refused = import_rows(CONFLICT, rows_again, options_again);
+        assert!(matches!(problems(&refused)[..], [(2, reason), ..] if reason.starts_with("repeats")), "{refused}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

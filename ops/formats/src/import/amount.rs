@@ -114,6 +114,16 @@ fn normalize_characters(text: &str) -> String {
     text.chars().map(to_ascii).collect()
 }
 
+/// Restores the zeros that a spreadsheet drops from the end of an amount: with two places, `4.5` becomes `4.50`.
+pub(super) fn with_all_places(text: &str, notation: Option<Notation>, places: u32) -> String {
+    if places == 0 || !text.ends_with(|last: char| last.is_ascii_digit()) {
+        return text.to_owned();
+    }
+    let decimal = notation.map_or('.', |notation| notation.decimal);
+    let (whole, fraction) = text.split_once(decimal).unwrap_or((text, ""));
+    format!("{whole}{decimal}{fraction:0<width$}", width = places as usize)
+}
+
 /// Rewrites the accounting forms of a negative amount: `5.00-` and `(5.00)` become `-5.00`.
 fn with_leading_minus(text: &str) -> String {
     let in_parentheses = text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));

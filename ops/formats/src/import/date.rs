@@ -79,14 +79,13 @@ pub(super) fn read(text: &str, order: Order, zone: Option<&TimeZone>, origin: Or
 /// Returns the one spelling of a date or a time of day, or `None` if the text is neither. Ids are derived from the
 /// result, so it must never change.
 ///
-/// The result is the same before and after a spreadsheet has saved the cell:
-/// * The seconds of a local date and time are dropped, as Excel drops them.
-/// * A time with an offset is text to a spreadsheet. It keeps its seconds, and is converted to UTC.
-/// * Digits alone, such as `20261201`, are a number to a spreadsheet, and so aren't a date here.
+/// A time with an offset is converted to UTC. Digits alone, such as `20261201`, are a number and not a date. Three
+/// pairs of digits with hyphens, such as `20-10-30`, aren't a date either, because banks write sort codes that way.
 ///
 /// Fails if `order` doesn't determine the date, or if a spreadsheet has dropped a part of the date.
 pub fn canonical(text: &str, order: Order) -> Result<Option<String>, String> {
-    if spelling::is_number(text) || !text.contains(|character: char| character.is_ascii_digit()) {
+    let is_sort_code = text.len() == 8 && text.split('-').all(|part| part.len() == 2 && spelling::is_number(part));
+    if is_sort_code || spelling::is_number(text) || !text.contains(|character: char| character.is_ascii_digit()) {
         return Ok(None);
     }
     if spelling::is_fragment(text) {
@@ -107,7 +106,7 @@ pub fn canonical(text: &str, order: Order) -> Result<Option<String>, String> {
             let instant = offset.to_timestamp(date.to_datetime(time));
             Offset::UTC.to_datetime(instant.map_err(|_| format!("`{text}` {OUT_OF_RANGE}"))?)
         }
-        None => date.at(time.hour(), time.minute(), 0, 0),
+        None => date.to_datetime(time),
     };
     Ok(Some(if moment.time() == Time::midnight() { moment.date().to_string() } else { moment.to_string() }))
 }
@@ -272,13 +271,13 @@ mod tests {
             ("1-déc.-26", "dmy", "2026-12-01"),
             ("Dec 1, 26", "dmy", "2026-12-01"),
             ("Tuesday, December 1, 2026", "ymd", "2026-12-01"),
-            ("99-12-01", "ymd", "1999-12-01"),
+            ("99/12/01", "ymd", "1999-12-01"),
             ("2026-12-01T09:00+09:00", "ymd", "2026-12-01"),
-            ("2026-12-01 14:15:30", "ymd", "2026-12-01T14:15:00"),
+            ("2026-12-01 14:15:30", "ymd", "2026-12-01T14:15:30"),
             ("12/1/2026 14:15", "mdy", "2026-12-01T14:15:00"),
             ("12/01/26 02:15 PM", "mdy", "2026-12-01T14:15:00"),
             ("1.12.2026 14.15", "dmy", "2026-12-01T14:15:00"),
-            ("2026. 12. 1. 오후 2:15:30", "ymd", "2026-12-01T14:15:00"),
+            ("2026. 12. 1. 오후 2:15:30", "ymd", "2026-12-01T14:15:30"),
             ("2026-12-02 00:15:30.50+10", "ymd", "2026-12-01T14:15:30.5"),
             ("14:15", "ymd", "14:15:00"),
             ("02:15:00 PM", "ymd", "14:15:00"),
@@ -293,7 +292,7 @@ mod tests {
             ("12/1/2026", "ymd", "--date-order"),
             ("12/01/26 2:15 PM", "ymd", "--date-order"),
             ("12/24/26", "dmy", "--date-order"),
-            ("26-12-01", "ymd", "four digits"),
+            ("26/12/01", "ymd", "four digits"),
             ("1-Dec", "dmy", "original file"),
             ("Dec-26", "dmy", "original file"),
             ("12월 01일", "ymd", "original file"),
@@ -313,6 +312,7 @@ mod tests {
             "20261201",
             "1, 2, 10",
             "12-34-56",
+            "20-10-30",
             "May 2026",
             "Coffee 4.50",
             "2026-12-01-001",

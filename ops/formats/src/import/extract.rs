@@ -32,7 +32,7 @@ pub use self::{
     draft::{Draft, Ids, NewIds},
 };
 use self::{
-    draft::{ValueIds, replaced},
+    draft::{Alternatives, replaced},
     journals::Journals,
 };
 use super::{
@@ -47,7 +47,7 @@ use super::{
 pub use super::{
     csv::{
         Origin,
-        ids::{IdDate, text_id},
+        ids::{Derivation, text_id},
         row::NOT_NFC,
     },
     problem::{Problem, ProblemKind, Record},
@@ -311,13 +311,18 @@ impl Extract {
     }
 
     /// Reads the valid accounts into memory, and notes a problem for each row that is invalid.
-    fn read_accounts(&mut self, source: impl io::Read, table: Table, value_ids: &mut ValueIds) -> Result<(), Failure> {
+    fn read_accounts(
+        &mut self,
+        source: impl io::Read,
+        table: Table,
+        alternatives: &mut Alternatives,
+    ) -> Result<(), Failure> {
         let summary = table.each_row(source, |row| {
             self.source_ledgers.extend(row.ledger());
             let ParsedAccount { account, balance, debits_pending } = row.account()?;
             self.note_account(account.id, account.ledger, row.key())?;
             self.note_if_not_normalized(row);
-            value_ids.accounts.extend(row.value_ids(Record::Account));
+            alternatives.accounts.extend(row.other_ids(Record::Account));
             self.accounts.push(AccountRow {
                 line: row.line(),
                 key: row.key().into(),
@@ -336,7 +341,12 @@ impl Extract {
 
     /// Writes the valid transfers to the temporary file, with an entry in memory for each. Notes the invalid rows, and
     /// the journals that don't balance.
-    fn read_transfers(&mut self, source: impl io::Read, table: Table, value_ids: &mut ValueIds) -> Result<(), Failure> {
+    fn read_transfers(
+        &mut self,
+        source: impl io::Read,
+        table: Table,
+        alternatives: &mut Alternatives,
+    ) -> Result<(), Failure> {
         let mut out = BufWriter::new(self.file.try_clone().during(temporary_file_failed)?);
         let mut encoded = Vec::new();
         let mut offset = 0;
@@ -356,9 +366,9 @@ impl Extract {
             self.note_if_not_normalized(row);
             self.note_account(parsed.transfer.debit_account_id, parsed.transfer.ledger, parsed.debit_account_key)?;
             self.note_account(parsed.transfer.credit_account_id, parsed.transfer.ledger, parsed.credit_account_key)?;
-            value_ids.accounts.extend(row.value_ids(Record::Account));
-            value_ids.transfers.extend(row.value_ids(Record::Transfer));
-            value_ids.derived.extend(row.derived_value_id());
+            alternatives.accounts.extend(row.other_ids(Record::Account));
+            alternatives.transfers.extend(row.other_ids(Record::Transfer));
+            alternatives.derived.extend(row.other_derived_ids());
 
             encode(row, &parsed, &mut encoded);
             if written.is_ok() {

@@ -1,26 +1,28 @@
 //! Finds the new rows of a statement that the ledger already has under other ids.
 //!
-//! A row derives another id if the bank changes its text, or if `--id-from` names other columns. So does a row that is
-//! stored under its spelling id, once a spreadsheet has saved the file.
+//! A row derives another id if the bank changes its text, if a spreadsheet drops a part of it, or if the options
+//! change.
 //!
-//! A *twin* of a new row is a transfer with the same accounts and amount whose id no row of the file has. Equal
-//! payments are common, so rows count as repeated only in these cases:
-//! * A row's twin was imported with the row's time.
-//! * Several rows have twins whose ids were derived from the same day.
-//! * The file has several rows, and each new row has a twin. A twin of an unknown date counts only if it was created
-//!   on or after the last day of the new rows.
+//! A *twin* of a new row is a transfer with the same accounts and amount whose id no row of the file has. A statement
+//! contains complete days, so it accounts for each earlier import of those days. A row counts as repeated if:
+//! * A twin was imported with the row's time.
+//! * A twin's id may have been derived from the same row: see [`may_be_same_row`].
+//! * The new rows span several days, and each has a twin on its date with the day and the month swapped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures_util::TryStreamExt as _;
-use jangbu_formats::import::extract::{Extract, IdDate, Problem, ProblemKind, TransferRow, posted};
+use jangbu_formats::import::extract::{Derivation, Extract, Problem, ProblemKind, TransferRow, posted};
 use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Transfer, TransferFlags, TransferId};
-use jangbu_program::failure::Failure;
+use jangbu_program::{clock, failure::Failure};
 
 use super::plan::{DATES_SLACK, Plan};
 use crate::{compare::Sums, target::Target};
 
 const DAY: u64 = 86_400_000_000_000;
+
+/// How many days apart two dates of one row can be, such as its booking date and its value date.
+const DAYS_APART_MAX: u16 = 7;
 
 /// What a row and its twin have in common.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,26 +47,16 @@ struct NewRow {
     index: usize,
     payment: Payment,
     date: u64,
-    id_date: IdDate,
+    derivation: Derivation,
 }
 
-impl NewRow {
-    /// Returns a time that is before the row's date in every time zone, or 0 if the row has no date.
-    fn day_before(&self) -> u64 {
-        let date = match self.id_date {
-            IdDate::Day(day) if self.date == 0 => u64::from(day) * DAY,
-            _ => self.date,
-        };
-        date.saturating_sub(DAY)
-    }
-}
-
-/// The ids of the twins, by what is known about their dates.
+/// The ids of the twins.
 #[derive(Default)]
 struct Twins {
+    /// The twins that were imported with a time.
     by_time: BTreeMap<(Payment, u64), TransferId>,
-    by_day: BTreeMap<(Payment, u16), TransferId>,
-    undated: BTreeMap<Payment, Vec<TransferId>>,
+    /// The twins that have derived value ids.
+    derived: BTreeMap<Payment, BTreeMap<Derivation, TransferId>>,
 }
 
 /// Returns a problem for each new row with a derived id that counts as repeated. Blocks on a quorum and on the disk.
@@ -75,12 +67,14 @@ pub(super) async fn find(extract: &Extract, plan: &Plan, target: Target<'_>) -> 
     let mut rows = Vec::new();
     for &index in &plan.transfers {
         let TransferRow { transfer, date, .. } = extract.row(index)?;
-        rows.push(NewRow { index, payment: Payment::of(&transfer), date, id_date: IdDate::of(transfer.id) });
+        if let Some(derivation) = Derivation::of(transfer.id) {
+            rows.push(NewRow { index, payment: Payment::of(&transfer), date, derivation });
+        }
     }
 
     let mut problems = Vec::new();
     let mut changes: HashMap<AccountId, Sums> = HashMap::new();
-    for (index, twin) in Twins::read(extract, &rows, target).await?.repeated(extract, &rows) {
+    for (index, twin) in Twins::read(extract, &rows, target).await?.repeated(&rows) {
         let row = extract.row(index)?;
         for (id, sums) in Sums::postings(&row.transfer, posted(&row.transfer)) {
             let change = changes.entry(id).or_default();
@@ -98,20 +92,49 @@ pub(super) async fn find(extract: &Extract, plan: &Plan, target: Target<'_>) -> 
     Ok(problems)
 }
 
+/// Returns whether two different ids may have been derived from one row.
+fn may_be_same_row(one: Derivation, other: Derivation) -> bool {
+    let has_same_columns = one.columns == other.columns;
+    match (one.day, other.day) {
+        (Some(day), Some(other_day)) if has_same_columns => day == other_day,
+        (Some(day), Some(other_day)) => day.abs_diff(other_day) <= DAYS_APART_MAX,
+        // Without a date, only the other values tell equal payments apart.
+        (None, None) => !has_same_columns,
+        (Some(_), None) | (None, Some(_)) => true,
+    }
+}
+
+/// Returns each row's derivation with the day and the month swapped, if all have one, and they span several days.
+fn with_other_date_order(rows: &[NewRow]) -> Option<Vec<Derivation>> {
+    let spans_several_days = rows.iter().any(|row| row.derivation.day != rows[0].derivation.day);
+    if !spans_several_days {
+        return None;
+    }
+    rows.iter().map(|row| row.derivation.with_day_and_month_swapped()).collect()
+}
+
+/// Returns a time before which no twin that repeats one of the rows can have been created.
+fn earliest_twin_time(rows: &[NewRow]) -> u64 {
+    let swapped = with_other_date_order(rows).unwrap_or_default();
+    let derivations = rows.iter().map(|row| row.derivation).chain(swapped);
+    let days = derivations.map(|derivation| u64::from(derivation.day.unwrap_or(0)).saturating_mul(DAY));
+    let dates = rows.iter().map(|row| row.date).filter(|date| *date != 0);
+    // A further day allows for time zones.
+    days.chain(dates).min().unwrap_or(0).saturating_sub(u64::from(DAYS_APART_MAX + 1) * DAY)
+}
+
 impl Twins {
-    /// Reads the transfers of the rows' accounts, from the first row's day on. Blocks on a quorum.
+    /// Reads the recent transfers of the rows' accounts. Blocks on a quorum.
     async fn read(extract: &Extract, rows: &[NewRow], target: Target<'_>) -> Result<Twins, Failure> {
         let payments: BTreeSet<Payment> = rows.iter().map(|row| row.payment).collect();
-        let before_first_day = rows.iter().map(NewRow::day_before).min().unwrap_or(0);
-        let before_last_day = rows.iter().map(NewRow::day_before).max().unwrap_or(0);
-        let has_times = rows.iter().any(|row| row.date != 0);
-        let has_days = rows.iter().any(|row| row.id_date != IdDate::Undated);
+        // A row may be dated in the future, and have been booked today.
+        let timestamp_min = earliest_twin_time(rows).min(clock::now_ns().saturating_sub(DAY));
 
         let mut twins = Twins::default();
         for account_id in accounts_to_read(extract, &payments, target).await? {
             let filter = AccountFilter {
                 account_id,
-                timestamp_min: before_first_day,
+                timestamp_min,
                 limit: EVENTS_MAX as u32,
                 flags: AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS),
                 ..AccountFilter::default()
@@ -123,60 +146,41 @@ impl Twins {
                     if !payments.contains(&payment) || extract.find(transfer.id).is_some() {
                         continue;
                     }
-                    let has_time = has_times && transfer.flags.contains(TransferFlags::IMPORTED);
-                    if has_time {
+                    if transfer.flags.contains(TransferFlags::IMPORTED) {
                         twins.by_time.insert((payment, transfer.timestamp), transfer.id);
                     }
-                    match IdDate::of(transfer.id) {
-                        IdDate::Day(day) if has_days => {
-                            twins.by_day.insert((payment, day), transfer.id);
-                        }
-                        // Both ids were derived without a date, so other values tell the payments apart.
-                        IdDate::Undated if !has_days => {}
-                        _ if has_time || transfer.timestamp < before_last_day => {}
-                        _ => twins.undated.entry(payment).or_default().push(transfer.id),
+                    if let Some(derivation) = Derivation::of(transfer.id) {
+                        twins.derived.entry(payment).or_default().insert(derivation, transfer.id);
                     }
                 }
             }
-        }
-
-        // A transfer is read twice if both its accounts are read.
-        for ids in twins.undated.values_mut() {
-            ids.sort_unstable();
-            ids.dedup();
         }
         Ok(twins)
     }
 
     /// Returns the index of each repeated row, with the id of its twin.
-    fn repeated(mut self, extract: &Extract, rows: &[NewRow]) -> Vec<(usize, TransferId)> {
-        let mut same_time = Vec::new();
-        let mut same_day = Vec::new();
-        let mut undated = Vec::new();
-        for row in rows {
-            let earliest = (row.payment, row.date.saturating_sub(DATES_SLACK));
-            let latest = (row.payment, row.date + DATES_SLACK);
-            if let Some((_, twin)) = self.by_time.range(earliest..=latest).next() {
-                same_time.push((row.index, *twin));
-            } else if let IdDate::Day(day) = row.id_date
-                && let Some(twin) = self.by_day.get(&(row.payment, day))
-            {
-                same_day.push((row.index, *twin));
-            } else if let Some(twin) = self.undated.get_mut(&row.payment).and_then(Vec::pop) {
-                undated.push((row.index, twin));
-            }
-        }
+    fn repeated(&self, rows: &[NewRow]) -> Vec<(usize, TransferId)> {
+        self.repeated_with_other_date_order(rows)
+            .unwrap_or_else(|| rows.iter().filter_map(|row| Some((row.index, self.twin_of(row)?))).collect())
+    }
 
-        let is_whole_file = extract.len() > 1 && same_time.len() + same_day.len() + undated.len() == rows.len();
-        let mut repeated = same_time;
-        if is_whole_file || same_day.len() > 1 {
-            repeated.extend(same_day);
+    /// Returns all rows with their twins, if all were imported before with the day and the month swapped.
+    fn repeated_with_other_date_order(&self, rows: &[NewRow]) -> Option<Vec<(usize, TransferId)>> {
+        let twin = |(row, swapped): (&NewRow, Derivation)| {
+            let id = self.derived.get(&row.payment)?.get(&swapped)?;
+            Some((row.index, *id))
+        };
+        rows.iter().zip(with_other_date_order(rows)?).map(twin).collect()
+    }
+
+    fn twin_of(&self, row: &NewRow) -> Option<TransferId> {
+        let earliest = (row.payment, row.date.saturating_sub(DATES_SLACK));
+        let latest = (row.payment, row.date + DATES_SLACK);
+        if let Some((_, id)) = self.by_time.range(earliest..=latest).next() {
+            return Some(*id);
         }
-        if is_whole_file {
-            repeated.extend(undated);
-        }
-        repeated.sort_unstable();
-        repeated
+        let mut derived = self.derived.get(&row.payment)?.iter();
+        derived.find(|(derivation, _)| may_be_same_row(row.derivation, **derivation)).map(|(_, id)| *id)
     }
 }
 

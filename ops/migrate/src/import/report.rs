@@ -276,8 +276,8 @@ pub fn check(problems: &[Problem]) -> Result<(), Failure> {
             ProblemKind::Repeated,
             Kind::Conflict,
             "appear to be booked already under other ids",
-            "use the original file and the --id-from columns of the earlier import; if these are different payments, \
-             add the earlier rows to the file, or give each row an id",
+            "use the original file, because a spreadsheet may have dropped seconds or digits, and the options of the \
+             earlier import; if these are different payments, use a statement that also has the earlier ones",
         ),
         (
             ProblemKind::Refused,

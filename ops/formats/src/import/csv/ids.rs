@@ -4,12 +4,13 @@
 //! * Its *spelling id* is the hash of its text. Migrations and `text:KEY` use it, and earlier imports stored it.
 //! * Its *value id* depends on what the text means, so it is the same after a spreadsheet has saved the file.
 //!
-//! A derived value id has three parts, so that a later import can tell the day of a transfer that didn't keep its date:
+//! A derived value id records how it was derived, so that a later import can recognize a row whose id has changed:
 //!
 //! ```text
 //!     16 bits   `VALUE_ID_MARK`
-//!     16 bits   the earliest date among the values, in days since 1970, or 0 if there is none
-//!     96 bits   the hash of the values
+//!     16 bits   the hash of the names of the `--id-from` columns
+//!     16 bits   the latest date among the values, in days since 1970, or 0 if there is none
+//!     80 bits   the hash of the values, in the order of the columns' names
 //! ```
 //!
 //! Invariants
@@ -19,7 +20,7 @@
 
 use aws_lc_rs::digest::{Context, SHA256};
 use jangbu_ledger::TransferId;
-use jiff::civil::Date;
+use jiff::{ToSpan as _, civil::Date};
 use unicode_normalization::UnicodeNormalization;
 
 use super::CsvOptions;
@@ -31,35 +32,65 @@ use crate::{
     text,
 };
 
-/// A value id, or the reason why the text doesn't determine one.
-pub(crate) type ValueId = Result<u128, String>;
-
-/// The letters `jb`.
-const VALUE_ID_MARK: u128 = 0x6a62;
-const HASH_BITS: u32 = 96;
-const DAY_BITS: u32 = 16;
-const EPOCH: Date = Date::constant(1970, 1, 1);
-
-/// What a transfer's id says about the date of the row that it was imported from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IdDate {
-    /// The id isn't a derived value id.
-    Unknown,
-    /// The id was derived from values that include no date.
-    Undated,
-    /// The id was derived from this date, in days since 1970.
-    Day(u16),
+/// The ids that a row or a key can have, besides the spelling id of its text.
+pub(crate) struct OtherIds {
+    /// The value id, or the reason why the text doesn't determine one.
+    pub(crate) value: Result<u128, String>,
+    /// The spelling ids of the texts that an earlier import most likely saw, if the file has been saved again since.
+    /// They need not differ.
+    pub(crate) respelled: [u128; RESPELLINGS_COUNT],
 }
 
-impl IdDate {
-    pub fn of(id: TransferId) -> IdDate {
-        if id.0 >> (HASH_BITS + DAY_BITS) != VALUE_ID_MARK {
-            return IdDate::Unknown;
-        }
-        match (id.0 >> HASH_BITS) as u16 {
-            0 => IdDate::Undated,
-            day => IdDate::Day(day),
-        }
+/// A cell that `--id-from` names.
+pub(super) struct IdCell<'a> {
+    pub(super) text: &'a str,
+    pub(super) kind: CellKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CellKind {
+    Amount,
+    OtherColumn,
+    /// The text comes from `--set`, so no spreadsheet has changed it.
+    Fixed,
+}
+
+/// A row is respelled with the decimals of its amounts or of all its numbers restored, each with its dates unchanged or
+/// in ISO 8601.
+pub(crate) const RESPELLINGS_COUNT: usize = 4;
+
+/// The letters `jb`.
+const VALUE_ID_MARK: u16 = 0x6a62;
+const HASH_BITS: u32 = 80;
+const EPOCH: Date = Date::constant(1970, 1, 1);
+
+/// What a derived value id says about the row that it was derived from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Derivation {
+    /// The hash of the names of the `--id-from` columns.
+    pub columns: u16,
+    /// The row's date in days since 1970, if the columns have one.
+    pub day: Option<u16>,
+}
+
+impl Derivation {
+    /// Returns `None` if the id isn't a derived value id.
+    pub fn of(id: TransferId) -> Option<Derivation> {
+        let [mark, columns, day] = [32, 16, 0].map(|shift| (id.0 >> (HASH_BITS + shift)) as u16);
+        (mark == VALUE_ID_MARK).then_some(Derivation { columns, day: (day != 0).then_some(day) })
+    }
+
+    /// Returns the derivation that the row would have with the other `--date-order`, if its date is valid in both.
+    pub fn with_day_and_month_swapped(self) -> Option<Derivation> {
+        let date = EPOCH.checked_add(i64::from(self.day?).days()).ok()?;
+        let swapped = Date::new(date.year(), date.day(), date.month()).ok()?;
+        Some(Derivation { day: Some(days_since_epoch(swapped)?), ..self })
+    }
+
+    fn id(self, hash: u128) -> u128 {
+        let parts = [VALUE_ID_MARK, self.columns, self.day.unwrap_or(0)];
+        let prefix = parts.into_iter().fold(0, |prefix, part| (prefix << u16::BITS) | u128::from(part));
+        with_prefix(prefix, hash)
     }
 }
 
@@ -86,46 +117,86 @@ pub(super) fn canonical_id(text: &str) -> Option<u128> {
     if id == 0 || id == u128::MAX { None } else { Some(id) }
 }
 
-/// Returns the value id of a file's key, or `None` if it is the same as the key's spelling id.
-pub(super) fn key_value_id(key: &str) -> Option<ValueId> {
+/// Returns the other ids of a file's key, or `None` if it has none. With `text_ids`, an earlier import may have hashed
+/// a UUID in upper case.
+pub(super) fn other_ids_of_key(key: &str, text_ids: bool) -> Option<OtherIds> {
     if let Err(reason) = check_not_rounded(key) {
-        return Some(Err(reason));
+        return Some(OtherIds { value: Err(reason), respelled: [text_id(key); RESPELLINGS_COUNT] });
     }
-    if !key.bytes().any(|byte| byte.is_ascii_uppercase()) {
+    let has_upper_case = key.bytes().any(|byte| byte.is_ascii_uppercase());
+    if !key.contains('-') || !(has_upper_case || text_ids) {
         return None;
     }
-    canonical_id(&key.to_ascii_lowercase()).map(Ok)
+    let uuid = canonical_id(&key.to_ascii_lowercase())?;
+    Some(OtherIds { value: Ok(uuid), respelled: [text_id(&key.to_ascii_uppercase()); RESPELLINGS_COUNT] })
 }
 
 /// Returns the spelling id of a row with these cells.
-pub(super) fn derived_spelling_id(cells: &[&str]) -> u128 {
+pub(super) fn derived_spelling_id(cells: impl Iterator<Item = impl AsRef<str>>) -> u128 {
     // Only composed text was ever hashed, and editors change the form of text when they save a file.
-    let composed: Vec<String> = cells.iter().map(|cell| cell.nfc().collect()).collect();
+    let composed: Vec<String> = cells.map(|cell| cell.as_ref().nfc().collect()).collect();
     hash(composed.iter().map(String::as_str))
 }
 
-/// Returns the value id of a row with these cells. It depends on neither the names nor the order of their columns, nor
-/// on the fields that they are mapped to.
-pub(super) fn derived_value_id(cells: &[&str], reading: &CsvOptions) -> ValueId {
-    let mut values = Vec::new();
-    let mut days = Vec::new();
-    for cell in cells {
+/// Returns the other ids of a row with these cells, whose amounts have `places` decimal places.
+pub(super) fn other_ids_of_row(cells: &[IdCell], places: u32, reading: &CsvOptions) -> OtherIds {
+    let values: Vec<Result<Value, String>> = cells.iter().map(|cell| Value::of(cell.text, reading)).collect();
+    let respell = |padded_kinds: &[CellKind], has_iso_dates: bool| {
+        let texts = cells.iter().zip(&values).map(|(cell, value)| match value {
+            Ok(Value::Number(_)) if padded_kinds.contains(&cell.kind) => {
+                amount::with_all_places(cell.text, reading.notation, places)
+            }
+            Ok(Value::Date(date)) if has_iso_dates => date.replace('T', " "),
+            _ => cell.text.to_owned(),
+        });
+        derived_spelling_id(texts)
+    };
+
+    let amounts = [CellKind::Amount];
+    let numbers = [CellKind::Amount, CellKind::OtherColumn];
+    let respelled =
+        [respell(&amounts, false), respell(&amounts, true), respell(&numbers, false), respell(&numbers, true)];
+    let values: Result<Vec<Value>, String> = values.into_iter().collect();
+    OtherIds { value: values.map(|values| value_id(&values, reading)), respelled }
+}
+
+fn value_id(values: &[Value], reading: &CsvOptions) -> u128 {
+    let names: Vec<String> = reading.id_from.iter().map(|name| canonical_text(&name.to_lowercase())).collect();
+    let columns = hash(names.iter().map(String::as_str)) as u16;
+    let day = values.iter().filter_map(Value::day).max();
+    Derivation { columns, day }.id(hash(values.iter().map(Value::text)))
+}
+
+/// What a cell means, in one canonical spelling.
+enum Value {
+    Number(String),
+    /// A date, a time of day, or both.
+    Date(String),
+    Text(String),
+}
+
+impl Value {
+    fn of(cell: &str, reading: &CsvOptions) -> Result<Value, String> {
         check_not_rounded(cell)?;
         if let Some(number) = canonical_number(cell, reading) {
-            values.push(number);
-        } else if let Some(date) = date::canonical(cell, reading.date_order)? {
-            days.extend(days_since_epoch(&date));
-            values.push(date);
-        } else {
-            check_not_ambiguous_number(cell, reading)?;
-            values.push(canonical_text(cell));
+            return Ok(Value::Number(number));
         }
+        if let Some(date) = date::canonical(cell, reading.date_order)? {
+            return Ok(Value::Date(date));
+        }
+        check_not_ambiguous_number(cell, reading)?;
+        Ok(Value::Text(canonical_text(cell)))
     }
-    values.sort_unstable();
 
-    let day = days.into_iter().min().unwrap_or(0);
-    let prefix = (VALUE_ID_MARK << DAY_BITS) | u128::from(day);
-    Ok(with_prefix(prefix, hash(values.iter().map(String::as_str))))
+    fn text(&self) -> &str {
+        let (Value::Number(text) | Value::Date(text) | Value::Text(text)) = self;
+        text
+    }
+
+    fn day(&self) -> Option<u16> {
+        let Value::Date(date) = self else { return None };
+        days_since_epoch(date.get(.."1970-01-01".len())?.parse().ok()?)
+    }
 }
 
 /// Returns the spelling id of the `count`th row whose cells derive `id`. The first row keeps `id`.
@@ -223,9 +294,7 @@ fn canonical_text(cell: &str) -> String {
     words.join(" ").as_str().nfc().collect()
 }
 
-/// Returns the day of a canonical date, or `None` for a time of day and for a date that doesn't fit.
-fn days_since_epoch(canonical: &str) -> Option<u16> {
-    let date: Date = canonical.get(.."1970-01-01".len())?.parse().ok()?;
+fn days_since_epoch(date: Date) -> Option<u16> {
     u16::try_from(date.duration_since(EPOCH).as_hours() / 24).ok()
 }
 

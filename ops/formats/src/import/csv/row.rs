@@ -13,7 +13,7 @@ use unicode_normalization::is_nfc;
 use super::{
     AMOUNTS, FIELDS, Field, Origin, Table,
     columns::{Columns, Place},
-    ids::{self, ValueId},
+    ids::{self, CellKind, IdCell, OtherIds},
 };
 use crate::{
     export::columns::limit_in_cell,
@@ -137,8 +137,8 @@ impl Row<'_> {
         )
     }
 
-    /// Returns the spelling id and the value id of each key of a `record` in this row, if the two ids differ.
-    pub(crate) fn value_ids(&self, record: Record) -> impl Iterator<Item = (u128, ValueId)> {
+    /// Returns the spelling id and the other ids of each key of a `record` in this row that has other ids.
+    pub(crate) fn other_ids(&self, record: Record) -> impl Iterator<Item = (u128, OtherIds)> {
         let fields: &'static [Field] = match (self.table.origin, self.table.record, record) {
             (Origin::Query, ..) | (_, Record::Account, Record::Transfer) => &[],
             (_, Record::Account, Record::Account) => &[Field::Id],
@@ -147,22 +147,32 @@ impl Row<'_> {
         };
         fields.iter().filter_map(move |field| {
             let key = self.text(*field);
-            let value_id = ids::key_value_id(key)?.map_err(|reason| format!("{}: {reason}", field.name()));
-            Some((ids::text_id(key), value_id))
+            let mut others = ids::other_ids_of_key(key, self.table.reading.text_ids)?;
+            others.value = others.value.map_err(|reason| format!("{}: {reason}", field.name()));
+            Some((ids::text_id(key), others))
         })
     }
 
-    /// Returns the value id of the cells that `--id-from` names, or `None` if the table has ids.
-    pub(crate) fn derived_value_id(&self) -> Option<ValueId> {
+    /// Returns the other ids of the cells that `--id-from` names, or `None` if the table has ids.
+    pub(crate) fn other_derived_ids(&self) -> Option<OtherIds> {
         if self.columns.id_from.is_empty() {
             return None;
         }
-        let value_id = ids::derived_value_id(&self.id_cells(), self.table.reading);
-        Some(value_id.map_err(|reason| format!("--id-from: {reason}")))
-    }
+        let mut cells = Vec::new();
+        for part in &self.columns.id_from {
+            let kind = match part.place {
+                Place::Column(_) if part.is_amount => CellKind::Amount,
+                Place::Column(_) => CellKind::OtherColumn,
+                Place::Value(_) | Place::Absent => CellKind::Fixed,
+            };
+            cells.push(IdCell { text: self.text_at(&part.place), kind });
+        }
 
-    fn id_cells(&self) -> Vec<&str> {
-        self.columns.id_from.iter().map(|part| self.text_at(&part.place)).collect()
+        let reading = self.table.reading;
+        let places = self.ledger().and_then(|ledger| reading.scale.of(ledger)).unwrap_or(0);
+        let mut others = ids::other_ids_of_row(&cells, places, reading);
+        others.value = others.value.map_err(|reason| format!("--id-from: {reason}"));
+        Some(others)
     }
 
     /// Returns the account, with its recorded balance and pending debits.
@@ -377,7 +387,8 @@ impl Row<'_> {
                  or map the value to another key"
             ));
         }
-        let is_upper_case_uuid = self.table.origin == Origin::File && matches!(ids::key_value_id(key), Some(Ok(_)));
+        let is_upper_case_uuid =
+            self.table.origin == Origin::File && ids::other_ids_of_key(key, false).is_some_and(|ids| ids.value.is_ok());
         if self.table.reading.text_ids || is_upper_case_uuid {
             self.check_hashable(key)?;
             return Ok(ids::text_id(key));
@@ -427,7 +438,7 @@ impl Row<'_> {
                 return Err(format!("`{name}` is empty, but --id-from requires a value"));
             }
         }
-        Ok(ids::derived_spelling_id(&self.id_cells()))
+        Ok(ids::derived_spelling_id(parts.iter().map(|part| self.text_at(&part.place))))
     }
 
     /// Refuses a file's key that is to be hashed to an id, unless it is in Unicode's normal form NFC.

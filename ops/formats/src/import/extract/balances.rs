@@ -91,6 +91,11 @@ impl Extract {
                 for blank in &blanks {
                     uncovered.remove(&blank.index);
                 }
+                // A balance can't confirm blank rows that cancel out, such as a reverted payment and its reversal.
+                let cancel_out = !blanks.is_empty() && sum_of(&blanks) == 0;
+                if cancel_out {
+                    uncovered.extend(blanks.iter().map(|blank| blank.index));
+                }
                 let Some(expected) = expected.filter(|expected| *expected != recorded) else { continue };
                 let missing = missing_blanks(&blanks, expected.saturating_sub(recorded));
                 if missing.is_empty() {
@@ -123,6 +128,10 @@ impl Extract {
 /// Returns the indexes of the blank rows that explain why the rows exceed a recorded balance by `excess`: all of them
 /// if that is their sum, and otherwise each one of that amount.
 fn missing_blanks(blanks: &[Blank], excess: i128) -> Vec<usize> {
-    let sum = blanks.iter().map(|blank| blank.change).fold(0, i128::saturating_add);
+    let sum = sum_of(blanks);
     blanks.iter().filter(|blank| sum == excess || blank.change == excess).map(|blank| blank.index).collect()
+}
+
+fn sum_of(blanks: &[Blank]) -> i128 {
+    blanks.iter().map(|blank| blank.change).fold(0, i128::saturating_add)
 }

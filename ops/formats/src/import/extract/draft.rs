@@ -1,7 +1,7 @@
 //! A draft holds the rows of a source before their ids are final.
 //!
-//! Some rows and keys of a file have both a spelling id and a value id (`csv/ids.rs`). The caller looks up both in the
-//! cluster. Each row and key gets the id that exists, so nothing is created again under its other id.
+//! Some rows and keys of a file have other ids besides their spelling id (`csv/ids.rs`). The caller looks up all of
+//! them in the cluster. Each row and key gets the id that exists, so nothing is created again under another id.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -15,27 +15,27 @@ use crate::{
     failure::{Failure, IoContext},
     import::csv::{
         CsvOptions, Table,
-        ids::{ValueId, repeated_spelling_id, repeated_value_id},
+        ids::{OtherIds, RESPELLINGS_COUNT, repeated_spelling_id, repeated_value_id},
     },
 };
 
 /// The rows of a source, with their spelling ids.
 pub struct Draft {
     extract: Extract,
-    value_ids: ValueIds,
+    alternatives: Alternatives,
     /// The line that is reported if a file has no rows.
     first_line: u64,
 }
 
-/// The value ids of a source's rows and keys.
+/// The other ids of a source's rows and keys.
 #[derive(Default)]
-pub(super) struct ValueIds {
-    /// The value ids of accounts, by their spelling ids.
-    pub(super) accounts: HashMap<u128, ValueId>,
-    /// The value ids of transfers, by their spelling ids.
-    pub(super) transfers: HashMap<u128, ValueId>,
-    /// The value id that each row derives, in the source's order, until equal rows are numbered.
-    pub(super) derived: Vec<ValueId>,
+pub(super) struct Alternatives {
+    /// The other ids of accounts, by their spelling ids.
+    pub(super) accounts: HashMap<u128, OtherIds>,
+    /// The other ids of transfers, by their spelling ids.
+    pub(super) transfers: HashMap<u128, OtherIds>,
+    /// The other ids that each row derives, in the source's order, until equal rows are numbered.
+    pub(super) derived: Vec<OtherIds>,
 }
 
 /// The ids of accounts and of transfers.
@@ -45,7 +45,7 @@ pub struct Ids {
     pub transfers: HashSet<TransferId>,
 }
 
-/// Which id a row or key gets if the cluster has neither.
+/// Which id a row or key gets if the cluster has none of its ids.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum NewIds {
     ByValue,
@@ -55,7 +55,7 @@ pub enum NewIds {
 /// The outcome for the spelling ids that aren't kept.
 #[derive(Default)]
 struct Choices {
-    /// The value ids that replace spelling ids.
+    /// The ids that replace spelling ids.
     replaced: HashMap<u128, u128>,
     /// The reasons why spelling ids can't be used.
     refused: HashMap<u128, String>,
@@ -74,19 +74,19 @@ impl Draft {
     ) -> Result<Draft, Failure> {
         reading.check()?;
         let mut extract = Extract::new(reading, origin)?;
-        let mut value_ids = ValueIds::default();
+        let mut alternatives = Alternatives::default();
         if let Some(accounts) = accounts {
             let table = Table { record: Record::Account, origin, reading: &reading.for_accounts() };
-            extract.read_accounts(accounts, table, &mut value_ids)?;
+            extract.read_accounts(accounts, table, &mut alternatives)?;
         }
         let table = Table { record: Record::Transfer, origin, reading: &reading.for_transfers() };
-        extract.read_transfers(transfers, table, &mut value_ids)?;
+        extract.read_transfers(transfers, table, &mut alternatives)?;
         if reading.newest_first {
             extract.entries.reverse();
-            value_ids.derived.reverse();
+            alternatives.derived.reverse();
         }
 
-        let mut draft = Draft { extract, value_ids, first_line: reading.skip_lines.saturating_add(1) };
+        let mut draft = Draft { extract, alternatives, first_line: reading.skip_lines.saturating_add(1) };
         draft.number_equal_rows();
         Ok(draft)
     }
@@ -99,8 +99,8 @@ impl Draft {
     /// Returns the ids that must be looked up for [`Draft::finish`].
     pub fn candidates(&self) -> Ids {
         Ids {
-            accounts: both_ids(&self.value_ids.accounts).map(AccountId).collect(),
-            transfers: both_ids(&self.value_ids.transfers).map(TransferId).collect(),
+            accounts: all_ids(&self.alternatives.accounts).map(AccountId).collect(),
+            transfers: all_ids(&self.alternatives.transfers).map(TransferId).collect(),
         }
     }
 
@@ -109,9 +109,9 @@ impl Draft {
     /// `existing` has the candidates that the cluster has. With `is_whole_history`, an account's balance before its
     /// first row is 0. Otherwise the first balance that is recorded for an account isn't checked.
     pub fn finish(self, existing: &Ids, new_ids: NewIds, is_whole_history: bool) -> Result<Extract, Failure> {
-        let Draft { mut extract, value_ids, first_line } = self;
-        let accounts = choose(value_ids.accounts, new_ids, |id| existing.accounts.contains(&AccountId(id)));
-        let transfers = choose(value_ids.transfers, new_ids, |id| existing.transfers.contains(&TransferId(id)));
+        let Draft { mut extract, alternatives, first_line } = self;
+        let accounts = choose(alternatives.accounts, new_ids, |id| existing.accounts.contains(&AccountId(id)));
+        let transfers = choose(alternatives.transfers, new_ids, |id| existing.transfers.contains(&TransferId(id)));
         extract.remove_refused(&accounts.refused, &transfers.refused).during(temporary_file_failed)?;
         extract.replace_ids(accounts.replaced, transfers.replaced);
         extract.check_rows(is_whole_history, first_line).during(temporary_file_failed)?;
@@ -122,11 +122,15 @@ impl Draft {
     fn number_equal_rows(&mut self) {
         let mut spelling_counts = HashMap::new();
         let mut value_counts = HashMap::new();
-        for (entry, value_id) in self.extract.entries.iter_mut().zip(mem::take(&mut self.value_ids.derived)) {
+        let mut respelled_counts: [HashMap<u128, u64>; RESPELLINGS_COUNT] = Default::default();
+        for (entry, mut others) in self.extract.entries.iter_mut().zip(mem::take(&mut self.alternatives.derived)) {
             let spelling_id = repeated_spelling_id(entry.id(), count(&mut spelling_counts, entry.id()));
-            let value_id = value_id.map(|id| repeated_value_id(id, count(&mut value_counts, id)));
+            others.value = others.value.map(|id| repeated_value_id(id, count(&mut value_counts, id)));
+            for (id, counts) in others.respelled.iter_mut().zip(&mut respelled_counts) {
+                *id = repeated_spelling_id(*id, count(counts, *id));
+            }
             entry.id = spelling_id.to_ne_bytes();
-            self.value_ids.transfers.insert(spelling_id, value_id);
+            self.alternatives.transfers.insert(spelling_id, others);
         }
     }
 }
@@ -189,13 +193,17 @@ pub(super) fn replaced(replacements: &HashMap<u128, u128>, id: u128) -> u128 {
     replacements.get(&id).copied().unwrap_or(id)
 }
 
-fn choose(value_ids: HashMap<u128, ValueId>, new_ids: NewIds, exists: impl Fn(u128) -> bool) -> Choices {
+fn choose(alternatives: HashMap<u128, OtherIds>, new_ids: NewIds, exists: impl Fn(u128) -> bool) -> Choices {
     let mut choices = Choices::default();
-    for (spelling_id, value_id) in value_ids {
+    for (spelling_id, others) in alternatives {
         if exists(spelling_id) {
             continue;
         }
-        match value_id {
+        if let Some(respelled_id) = others.respelled.into_iter().find(|id| exists(*id)) {
+            choices.replaced.insert(spelling_id, respelled_id);
+            continue;
+        }
+        match others.value {
             Ok(value_id) if new_ids == NewIds::ByValue || exists(value_id) => {
                 choices.replaced.insert(spelling_id, value_id);
             }
@@ -208,8 +216,9 @@ fn choose(value_ids: HashMap<u128, ValueId>, new_ids: NewIds, exists: impl Fn(u1
     choices
 }
 
-fn both_ids(value_ids: &HashMap<u128, ValueId>) -> impl Iterator<Item = u128> {
-    value_ids.keys().chain(value_ids.values().flatten()).copied()
+fn all_ids(alternatives: &HashMap<u128, OtherIds>) -> impl Iterator<Item = u128> {
+    let others = alternatives.values().flat_map(|others| others.respelled.iter().chain(&others.value));
+    alternatives.keys().chain(others).copied()
 }
 
 /// Counts an occurrence of `id`, and returns its number, from 1.

@@ -61,7 +61,7 @@ fn a_derived_id_depends_on_values_and_not_on_their_spelling() {
         ("2026-12-01", "12/1/2026", "mdy", None),
         ("2026-12-02", "12/02/26", "mdy", None),
         ("2026-12-03", "03.12.2026", "dmy", None),
-        ("2026-12-01 14:15:16", "12/1/2026 2:15 PM", "mdy", None),
+        ("2026-12-01 14:15:00", "12/1/2026 2:15 PM", "mdy", None),
         ("550e8400-e29b-41d4-a716-446655440000", UUID, "ymd", None),
         ("caf\u{e9} noir", " cafe\u{301}\u{a0} noir ", "ymd", None),
     ] {
@@ -79,11 +79,20 @@ fn a_value_that_does_not_determine_an_id_is_refused() {
 }
 
 #[test]
-fn a_derived_id_survives_renamed_and_reordered_columns_and_shows_its_day() {
+fn a_derived_id_survives_reordered_columns_and_shows_its_day() {
     let first = read("Date,Text,Out\n1970-01-08,Rent,9\n", &statement(&["Date", "Text", "Out"]), &[], NewIds::ByValue);
-    let second = read("Out,For,When\n9,Rent,1970-01-08\n", &statement(&["When", "For", "Out"]), &[], NewIds::ByValue);
+    let second = read("OUT,TEXT,DATE\n9,Rent,1970-01-08\n", &statement(&["text", "out", "date"]), &[], NewIds::ByValue);
     assert_eq!(ids(&first), ids(&second));
-    assert_eq!(IdDate::of(TransferId(ids(&first)[0])), IdDate::Day(7));
+    let derivation = Derivation::of(TransferId(ids(&first)[0])).unwrap();
+    assert_eq!(derivation.day, Some(7));
+    assert_eq!(derivation.with_day_and_month_swapped().unwrap().day, Some(212), "1 August");
+}
+
+#[test]
+fn rows_with_swapped_values_or_other_seconds_have_different_ids() {
+    let id = |row: &str| ids(&read(&format!("A,B,Out\n{row},5\n"), &statement(&["A", "B"]), &[], NewIds::ByValue));
+    assert_ne!(id("1,2"), id("2,1"));
+    assert_ne!(id("2026-12-01 10:00:16,x"), id("2026-12-01 10:00:45,x"));
 }
 
 #[test]
@@ -101,6 +110,11 @@ fn a_row_keeps_a_spelling_id_that_the_cluster_has() {
     assert_eq!(chosen(&spelling_ids[..2], NewIds::ByValue), [spelling_ids[0], spelling_ids[1], value_ids[2]]);
     assert_eq!(chosen(&[], NewIds::BySpelling), spelling_ids);
     assert_eq!(chosen(&value_ids, NewIds::BySpelling), value_ids);
+
+    let saved_again = "Date,Text,Out\n12/1/2020,Rent,900\n12/2/2020,Coffee,4.5\n12/2/2020,Coffee,4.5\n";
+    let reading = CsvOptions { date_order: "mdy".parse().unwrap(), ..reading };
+    let found = ids(&read(saved_again, &reading, &spelling_ids[..2], NewIds::ByValue));
+    assert_eq!(found, [spelling_ids[0], spelling_ids[1], value_ids[2]]);
 }
 
 #[test]
@@ -115,6 +129,9 @@ fn a_uuid_is_read_in_either_case_unless_the_cluster_has_its_spelling_id() {
         }
     }
     assert_eq!(text_id(UUID), UUID_SPELLING_ID);
+    let with_text_ids = CsvOptions { text_ids: true, ..CsvOptions::default() };
+    let lower_case = read(&file.to_lowercase(), &with_text_ids, &[UUID_SPELLING_ID], NewIds::ByValue);
+    assert_eq!(ids(&lower_case), [UUID_SPELLING_ID]);
 
     let both_cases = format!("{HEADER}\n{UUID},1,2,5,1,1\n{},1,2,5,1,1\n", UUID.to_lowercase());
     let extract = read(&both_cases, &CsvOptions::default(), &[], NewIds::ByValue);
