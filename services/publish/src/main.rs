@@ -36,7 +36,8 @@ Examples:
   export JANGBU_GRPC_ENDPOINTS=node1:7400,node2:7400,node3:7400
   jangbu-publish webhook https://erp.example/hook --secret-file secret --cursor-file cursor --from start
   jangbu-publish nats tls://nats1:4222 --stream EVENTS --subject jangbu --ledger 410 --from start
-  jangbu-publish exec --cursor-file cursor --from start -- kcat -P -b kafka1:9092 -t events -p 0 -X enable.idempotence=true
+  jangbu-publish exec --cursor-file cursor --from start -- \\
+    env --block-signal kcat -P -b kafka1:9092 -t events -p 0 -X enable.idempotence=true
   jangbu-publish postgres postgres://publisher@db1/reports
   jangbu-publish postgres postgres://auditor@db1/reports --verify
 

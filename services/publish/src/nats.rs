@@ -5,6 +5,7 @@
 //!
 //! The first message of a batch is sent alone, and the rest are pipelined once it is stored. Otherwise, if an unrelated
 //! message had taken the first one's sequence number, the second would be stored after it, and an event would be lost.
+//! Within a batch that can't be prevented, so the publisher detects it, and exits.
 //!
 //! Invariants
 //! * A publisher pipelines only after its own message, and every other publisher continues from the stream's last
@@ -211,15 +212,41 @@ impl Nats {
             acknowledgements.push(sent.map_err(|error| self.failed(error))?);
         }
 
-        for acknowledgement in acknowledgements {
-            if let Err(error) = acknowledgement.await {
-                return match error.kind() {
-                    PublishErrorKind::WrongLastSequence => Ok(Sent::Overtaken),
-                    _ => Err(self.failed(error)),
-                };
+        let mut sent = Sent::Acknowledged;
+        let mut previous_if_refused = None;
+        for ((acknowledgement, message), place) in acknowledgements.into_iter().zip(messages).zip(sequence + 1..) {
+            match acknowledgement.await {
+                Ok(_) => {
+                    if let Some(refused) = previous_if_refused.take() {
+                        self.require_stored(connection, place - 1, refused).await?;
+                    }
+                }
+                Err(error) if error.kind() == PublishErrorKind::WrongLastSequence => {
+                    sent = Sent::Overtaken;
+                    previous_if_refused = Some(message.cursor);
+                }
+                Err(error) => return Err(self.failed(error)),
             }
         }
-        Ok(Sent::Acknowledged)
+        Ok(sent)
+    }
+
+    /// Fails unless the stream has an event at its sequence number. The server has refused that event, but has stored
+    /// the next one, so either another publisher has stored it, or an unrelated message has taken its place.
+    async fn require_stored(&self, connection: &Context, sequence: u64, cursor: Cursor) -> Result<(), SinkError> {
+        let stream = connection.get_stream_no_info(&self.stream).await.map_err(|error| self.failed(error))?;
+        let stored = stream.get_raw_message(sequence).await.map_err(|error| self.failed(error))?;
+        if stored.headers.get(CURSOR_HEADER).is_some_and(|value| value.as_str() == cursor.to_string()) {
+            return Ok(());
+        }
+        let message = format!(
+            "event {cursor} is missing from stream {}: the message with sequence {sequence} was not published by \
+             jangbu-publish",
+            self.stream
+        );
+        let advice = "stop the other client, purge the stream once its consumers have reached that message, and start \
+             with --from CURSOR, using the last event that they have applied";
+        Err(Failure::usage(message).advise(advice).into())
     }
 
     /// Returns a future that ends once the server has reported a missing permission.

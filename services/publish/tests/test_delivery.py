@@ -7,7 +7,7 @@ import signal
 import socket
 
 from harness import PATIENCE_S, wait_for
-from sinks import Nats, ReplicatedNats, execute, webhook
+from sinks import GUIDE, Nats, ReplicatedNats, execute, webhook
 from test_publish import Case
 
 #: Like kcat with an unreachable broker, this command delivers nothing, and exits with code 0 at a signal.
@@ -68,6 +68,20 @@ class Stops(Case):
         publisher.finish()
         self.assert_next_run_delivers_all()
 
+    def test_the_guides_kcat_command_does_not_acknowledge_a_batch_if_only_it_is_signalled(self):
+        self.world.pay(3)
+        broker = self.world.enter_context(socket.create_server(("127.0.0.1", 0)))
+        wrapper = re.search(r"^ +(.*)kcat -P", GUIDE, re.M)[1]
+        kcat = f"{wrapper}kcat -P -b 127.0.0.1:{broker.getsockname()[1]} -t events -p 0 -d topic"
+        publisher, command = self.start(["sh", "-c", f"echo pid $$; exec {kcat} -X message.timeout.ms=3000"])
+        wait_for("the producer", lambda: "New local topic" in publisher.output())
+        for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+            signal.pidfd_send_signal(command, number)
+        wait_for("the failed delivery", lambda: "exit status: 1" in publisher.output())
+        publisher.child.terminate()
+        publisher.finish()
+        self.assert_next_run_delivers_all()
+
 
 class Streams(Case):
     def test_all_replicas_keep_every_event_while_a_server_restarts(self):
@@ -99,6 +113,20 @@ class Streams(Case):
         world.pay(3)
         self.assertIn("was not published by jangbu-publish", publisher.finish(2))
         self.assertEqual(nats.count(), 2)
+
+    def test_a_message_of_another_client_within_a_batch_stops_the_publisher(self):
+        world, nats = self.world, Nats(self.world)
+        world.pay(20_000)
+        with socket.create_connection(("127.0.0.1", nats.port), PATIENCE_S) as link, link.makefile("rb") as received:
+            link.sendall(b'CONNECT {"verbose":false}\r\nSUB jangbu 1\r\nUNSUB 1 2\r\nPING\r\n')
+            next(line for line in received if line.startswith(b"PONG"))
+            publisher = world.publisher(*nats.sink("--from", "start"))
+            # The second message is the first that is pipelined.
+            messages = (line for line in received if line.startswith(b"MSG"))
+            next(messages), next(messages)
+            link.sendall(b"PUB jangbu 2\r\n{}\r\n")
+            world.pay(1)  # in case the publisher has caught up
+            self.assertIn("was not published by jangbu-publish", publisher.finish(2))
 
 
 class Webhooks(Case):
