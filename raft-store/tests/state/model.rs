@@ -296,6 +296,7 @@ impl Trial {
             work: Workload::new(seed),
         };
         trial.replica.apply_body(raise_version(VERSION_MAX));
+        trial.model.books.advance(trial.replica.store().reader.head().last_timestamp);
         let accounts = accounts_body(SECOND, &trial.work.new_accounts());
         trial.apply(accounts);
         trial

@@ -74,16 +74,16 @@ fn an_import_must_follow_the_last_expiry_also_after_a_restart() {
     replica.apply(membership(&[1]));
     replica.apply_body(raise_version(VERSION_WITH_REVISED_IMPORTS - 1));
     replica.apply_body(accounts_body(SECOND, &[account(1), account(2)]));
-    replica.apply_body(transfers_body(2 * SECOND, &[hold]));
-    replica.apply_body(expiry_body(5 * SECOND));
+    replica.apply_body(transfers_body(12 * SECOND, &[hold]));
+    replica.apply_body(expiry_body(15 * SECOND));
     replica.apply_body(raise_version(VERSION_WITH_REVISED_IMPORTS));
     replica.snapshot();
     replica.crash_and_replay();
 
-    replica.apply_body(transfers_body(7 * SECOND, &[import(3 * SECOND)]));
-    assert_eq!(replica.store().reader.head().last_transfer_timestamp, 2 * SECOND);
-    replica.apply_body(transfers_body(8 * SECOND, &[import(6 * SECOND)]));
-    assert_eq!(replica.store().reader.head().last_transfer_timestamp, 6 * SECOND);
+    replica.apply_body(transfers_body(17 * SECOND, &[import(13 * SECOND)]));
+    assert_eq!(replica.store().reader.head().last_transfer_timestamp, 12 * SECOND);
+    replica.apply_body(transfers_body(18 * SECOND, &[import(16 * SECOND)]));
+    assert_eq!(replica.store().reader.head().last_transfer_timestamp, 16 * SECOND);
 }
 
 fn assert_same_state(loaded: &mut Replica, in_memory: &mut Replica, context: &str) {

@@ -51,6 +51,7 @@ fn compare(seed: u64, habits: &[Habit], requests_count: usize, statuses: &mut BT
     let mut rng = Rng::new(seed, "times");
     let mut books = product::Books::new(product::HashKey::new([1; 16]));
     let mut model = Model::default();
+    model.has_revised_imports = true;
     let mut time = EPOCH_NS;
     let initial_requests = workload.borrow().initial_requests();
 
