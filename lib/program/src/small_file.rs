@@ -10,6 +10,9 @@ pub use jangbu_transport::small_file::{BYTE_ORDER_MARK, BYTES_MAX};
 
 use crate::failure::Failure;
 
+/// The length of the shortest key or secret that the tools accept.
+const SECRET_BYTES_MIN: usize = 32;
+
 /// Returns the text of a file, without a byte order mark.
 pub fn read(path: &Path) -> Result<String, Failure> {
     small_file::read(path).map_err(|error| failure(path, &error))
@@ -35,5 +38,12 @@ fn failure(path: &Path, error: &io::Error) -> Failure {
 /// Parses a secret, without the ASCII white space around it. The error of `parse` is printed, so it must not quote the
 /// text.
 pub fn read_secret<T, E: Display>(path: &Path, parse: impl FnOnce(&str) -> Result<T, E>) -> Result<T, Failure> {
+    let may_be_secret = path.is_relative() && path.as_os_str().len() >= SECRET_BYTES_MIN;
+    if may_be_secret && !path.exists() {
+        return Err(Failure::usage(
+            "the setting for a key or a secret must be the path of a file, and no such file exists; the value isn't \
+             shown, because it may be the secret itself",
+        ));
+    }
     parse(read(path)?.trim_ascii()).map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
 }

@@ -12,7 +12,7 @@ use jangbu_program::{Failure, connection::Cluster, credentials::Credentials, sma
 pub(crate) struct Access {
     /// A file containing at least 32 random characters, such as the output of `openssl rand -hex 32`. Back it up,
     /// because the ids of alerts and freezes are derived from it.
-    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_SECRET_FILE")]
+    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_SECRET_FILE", hide_env_values = true)]
     secret_file: Option<PathBuf>,
     /// A file containing the token for the alerts ledger. Default: the credential for the watched ledger.
     #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_ALERTS_TOKEN_FILE")]

@@ -249,7 +249,7 @@ struct Files {
     terms: PathBuf,
     /// The file containing the secret from which all ledger ids are derived. Back it up, because wallets can't be found
     /// without it.
-    #[arg(long, env = "JANGBU_VOUCHERS_SECRET_FILE")]
+    #[arg(long, env = "JANGBU_VOUCHERS_SECRET_FILE", hide_env_values = true)]
     secret_file: PathBuf,
 }
 

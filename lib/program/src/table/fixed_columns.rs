@@ -147,7 +147,8 @@ impl<'a> Places<'a> {
     fn positional(names: &'a [&'a str], first_cell: &str) -> Result<Places<'a>, String> {
         let has_separator = first_cell.bytes().any(|byte| super::SEPARATORS.contains(&byte));
         if has_separator || !first_cell.starts_with(|character: char| character.is_ascii_digit()) {
-            return Err(format!("expected a row with {}, and no header", quoted_names(names)));
+            let columns = quoted_names(names);
+            return Err(format!("expected a row with {columns}, and no header: the first cell must be a number"));
         }
         let known = names.iter().copied().zip(0..).collect();
         Ok(Places { known, unread: Vec::new(), is_named: vec![true; names.len()] })

@@ -14,7 +14,7 @@
 //!
 //! Encryption doesn't hide how many objects there are, their names, sizes and times.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use aws_lc_rs::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey},
@@ -45,11 +45,6 @@ pub struct Key(Secret);
 impl Key {
     /// Reads a key from a file of 64 hexadecimal digits, as `openssl rand -hex 32` prints them.
     pub fn from_file(path: &Path) -> Result<Key, Failure> {
-        // The message doesn't repeat the path, which may be a key that was specified in its place.
-        if let Err(error) = fs::metadata(path) {
-            let why = format!("--key-file or JANGBU_BACKUP_KEY_FILE must be the path of a file: {error}");
-            return Err(Failure::usage(why));
-        }
         let invalid = "the key must be 64 hexadecimal digits: generate one with `openssl rand -hex 32`, and store a \
             copy separately from the backup";
         small_file::read_secret(path, |text| Key::parse(text).ok_or(invalid))
@@ -228,7 +223,7 @@ mod tests {
     fn a_key_in_place_of_its_path_is_not_printed() {
         let key = "ab".repeat(32);
         let failure = Key::from_file(Path::new(&key)).unwrap_err();
-        assert!(failure.message.contains("--key-file") && !failure.message.contains(&key), "{failure}");
+        assert!(failure.message.contains("must be the path of a file") && !failure.message.contains(&key), "{failure}");
     }
 
     #[test]

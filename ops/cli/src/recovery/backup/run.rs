@@ -82,7 +82,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub location: LocationArguments,
     /// Create a new location without a key. Anyone who can read the location can then read every reference and memo.
-    #[arg(long, env = "JANGBU_BACKUP_UNENCRYPTED")]
+    #[arg(long, env = "JANGBU_BACKUP_UNENCRYPTED", value_parser = clap::builder::BoolishValueParser::new())]
     pub unencrypted: bool,
     /// Keep archiving the log until interrupted (Ctrl-C or SIGTERM).
     #[arg(long)]
