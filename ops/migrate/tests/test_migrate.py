@@ -1731,6 +1731,7 @@ class Failback(Case):
         bank.transfer(101, 2, 3, 100)
         before = bank.dump()
         self.assertIn("jangbu suspend writes", bank.migrate("failback", "--finish", code=7).stderr)
+        bank.jangbu("token", "create", "shop", "--role", "writer", "--ledgers", "all", "--out", "shop.token")
         bank.jangbu("suspend", "writes", "--except", "token:shop")
         self.assertIn("the writes of token:shop", bank.migrate("failback", "--finish", code=7).stderr)
         self.assertEqual(bank.dump(), before)
