@@ -1,7 +1,7 @@
 //! The `main` of every program: command line, runtime, signals and exit code, as docs/reference/programs.md describes
 //! them.
 
-use std::{env, io::Write as _, process::ExitCode};
+use std::{env, io::Write as _, process::ExitCode, time::Duration};
 
 use clap::{Arg, Command, Parser, value_parser};
 use tokio::runtime::Builder;
@@ -16,6 +16,10 @@ use crate::{
     output::{Output, Stdout},
     text::printable,
 };
+
+/// How long a program waits for the runtime's threads before it exits. The TLS library frees its random generator at
+/// exit, while a thread may still be in a handshake. The limit keeps an abandoned blocking call from delaying the exit.
+const SHUTDOWN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Parses the command line and runs the command that `run` makes of it, until it ends or a signal ends it.
 pub fn main<C: Parser, F: Future<Output = Result<(), Failure>>>(run: impl FnOnce(C) -> F) -> ExitCode {
@@ -77,8 +81,7 @@ fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(
         Err(error) => return Failure::from(error).report(),
     };
     let outcome = runtime.block_on(interruption::run(run(command)));
-    // Abandoned calls must not keep the command from ending.
-    runtime.shutdown_background();
+    runtime.shutdown_timeout(SHUTDOWN_WAIT_MAX);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
