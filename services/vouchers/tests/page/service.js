@@ -297,7 +297,9 @@ export async function signInAt(gateway, actor) {
 
 /** Returns the text of the QR code that the page displays. It is decoded from a screenshot, as a camera sees it. */
 export async function readQrCode(page) {
-  const png = await page.locator("#sale canvas").screenshot();
+  const screenshot = () => page.locator("#sale canvas").screenshot();
+  // The page replaces the canvas when the service's status or the sale's state arrives.
+  const png = await screenshot().catch(screenshot).catch(screenshot);
   const picture = await page.evaluate(async (bytes) => {
     const bitmap = await createImageBitmap(new Blob([new Uint8Array(bytes)]));
     const { width, height } = bitmap;
