@@ -53,9 +53,9 @@ async fn a_row_whose_id_has_changed_is_refused() {
         ("2020-03-01,c,3", dated, "2020-03-01,c (booked),3\n2020-03-02,new,9", dated),
         ("2020-03-01,d,4", "--id-from Text", "2020-03-01,d,4", "--id-from Text --id-from Out"),
         (
-            "03/01/2020,e,5\n03/02/2020,f,6",
+            "03/01/2020,e,5\n03/03/2020,f,6",
             "--id-from Date --date-order dmy",
-            "03/01/2020,e,5\n03/02/2020,f,6",
+            "03/01/2020,e,5\n03/03/2020,f,6\n03/13/2020,g,7",
             "--id-from Date --date-order mdy",
         ),
     ] {
@@ -65,6 +65,12 @@ async fn a_row_whose_id_has_changed_is_refused() {
         import_rows(SUCCESS, rows, options);
         let refused = import_rows(CONFLICT, rows_again, options_again);
         assert!(matches!(problems(&refused)[..], [(2, reason), ..] if reason.starts_with("repeats")), "{refused}");
+    }
+
+    // These are payments of different days, whatever their UTC day is, and however their dates would read swapped.
+    for date in ["2020-01-03", "2020-03-01T12:00:00+09:00", "2020-03-02T08:00:00+09:00"] {
+        let file = format!("Date,Text,Out\n{date},Bus,8\n");
+        assert_eq!(loaded(&import(SUCCESS, &cluster, UNLIMITED, &file, &format!("{accounts} {dated}"))), (1, 0));
     }
 }
 

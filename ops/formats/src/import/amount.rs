@@ -114,14 +114,29 @@ fn normalize_characters(text: &str) -> String {
     text.chars().map(to_ascii).collect()
 }
 
-/// Restores the zeros that a spreadsheet drops from the end of an amount: with two places, `4.5` becomes `4.50`.
-pub(super) fn with_all_places(text: &str, notation: Option<Notation>, places: u32) -> String {
-    if places == 0 || !text.ends_with(|last: char| last.is_ascii_digit()) {
-        return text.to_owned();
+/// Returns a plain number such as `1200.5` in a file's notation: with and without all its decimal places, and with and
+/// without thousands separators.
+pub(super) fn common_spellings(number: &str, notation: Option<Notation>, places: u32) -> Vec<String> {
+    let Notation { thousands, decimal } = notation.unwrap_or(Notation { thousands: None, decimal: '.' });
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let mut wholes = vec![whole.to_owned()];
+    if let Some(thousands) = thousands {
+        let mut grouped = whole.to_owned();
+        let digits_count = whole.trim_start_matches('-').len();
+        for from_end in (3..digits_count).step_by(3) {
+            grouped.insert(whole.len() - from_end, thousands);
+        }
+        wholes.push(grouped);
     }
-    let decimal = notation.map_or('.', |notation| notation.decimal);
-    let (whole, fraction) = text.split_once(decimal).unwrap_or((text, ""));
-    format!("{whole}{decimal}{fraction:0<width$}", width = places as usize)
+
+    let all_places = format!("{fraction:0<width$}", width = places as usize);
+    let mut spellings = Vec::new();
+    for whole in wholes {
+        for fraction in [fraction, all_places.as_str()] {
+            spellings.push(if fraction.is_empty() { whole.clone() } else { format!("{whole}{decimal}{fraction}") });
+        }
+    }
+    spellings
 }
 
 /// Rewrites the accounting forms of a negative amount: `5.00-` and `(5.00)` become `-5.00`.

@@ -79,8 +79,9 @@ pub(super) fn read(text: &str, order: Order, zone: Option<&TimeZone>, origin: Or
 /// Returns the one spelling of a date or a time of day, or `None` if the text is neither. Ids are derived from the
 /// result, so it must never change.
 ///
-/// A time with an offset is converted to UTC. Digits alone, such as `20261201`, are a number and not a date. Three
-/// pairs of digits with hyphens, such as `20-10-30`, aren't a date either, because banks write sort codes that way.
+/// A time keeps its offset, so that it keeps its day. Digits alone, such as `20261201`, are a number and not a date.
+/// Three pairs of digits with hyphens, such as `20-10-30`, aren't a date either, because banks write sort codes that
+/// way.
 ///
 /// Fails if `order` doesn't determine the date, or if a spreadsheet has dropped a part of the date.
 pub fn canonical(text: &str, order: Order) -> Result<Option<String>, String> {
@@ -101,14 +102,11 @@ pub fn canonical(text: &str, order: Order) -> Result<Option<String>, String> {
         return Ok(None);
     };
 
-    let moment = match offset {
-        Some(offset) => {
-            let instant = offset.to_timestamp(date.to_datetime(time));
-            Offset::UTC.to_datetime(instant.map_err(|_| format!("`{text}` {OUT_OF_RANGE}"))?)
-        }
-        None => date.to_datetime(time),
-    };
-    Ok(Some(if moment.time() == Time::midnight() { moment.date().to_string() } else { moment.to_string() }))
+    Ok(Some(match offset {
+        Some(offset) => format!("{}{offset}", date.to_datetime(time)),
+        None if time == Time::midnight() => date.to_string(),
+        None => date.to_datetime(time).to_string(),
+    }))
 }
 
 /// Parses a day whose year may have two digits. `Order::Ymd` is the default, so it doesn't show that the user has
@@ -272,13 +270,13 @@ mod tests {
             ("Dec 1, 26", "dmy", "2026-12-01"),
             ("Tuesday, December 1, 2026", "ymd", "2026-12-01"),
             ("99/12/01", "ymd", "1999-12-01"),
-            ("2026-12-01T09:00+09:00", "ymd", "2026-12-01"),
+            ("2026-12-01T08:00+09:00", "ymd", "2026-12-01T08:00:00+09"),
             ("2026-12-01 14:15:30", "ymd", "2026-12-01T14:15:30"),
             ("12/1/2026 14:15", "mdy", "2026-12-01T14:15:00"),
             ("12/01/26 02:15 PM", "mdy", "2026-12-01T14:15:00"),
             ("1.12.2026 14.15", "dmy", "2026-12-01T14:15:00"),
             ("2026. 12. 1. 오후 2:15:30", "ymd", "2026-12-01T14:15:30"),
-            ("2026-12-02 00:15:30.50+10", "ymd", "2026-12-01T14:15:30.5"),
+            ("2026-12-02 00:15:30.50+10", "ymd", "2026-12-02T00:15:30.5+10"),
             ("14:15", "ymd", "14:15:00"),
             ("02:15:00 PM", "ymd", "14:15:00"),
         ] {

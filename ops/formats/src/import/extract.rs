@@ -79,6 +79,8 @@ pub struct Extract {
     pub has_refunds: bool,
     /// Whether the transfers' ids are derived from their cells.
     pub has_derived_ids: bool,
+    /// Whether an option says if the day or the month of a date comes first.
+    pub has_date_order: bool,
     /// The balance that an account's last row records, if it does.
     pub closing_balances: BTreeMap<AccountId, i128>,
     /// The fields that have a column in the table of accounts.
@@ -213,6 +215,7 @@ impl Extract {
             first_not_normalized: None,
             has_refunds: false,
             has_derived_ids: !reading.id_from.is_empty(),
+            has_date_order: reading.date_order != super::date::Order::Ymd,
             closing_balances: BTreeMap::new(),
             account_fields: BTreeSet::new(),
             transfer_fields: BTreeSet::new(),

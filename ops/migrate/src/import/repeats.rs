@@ -7,7 +7,7 @@
 //! contains complete days, so it accounts for each earlier import of those days. A row counts as repeated if:
 //! * A twin was imported with the row's time.
 //! * A twin's id may have been derived from the same row: see [`may_be_same_row`].
-//! * The new rows span several days, and each has a twin on its date with the day and the month swapped.
+//! * Each new row whose date depends on `--date-order` has a twin on the date that the other order gives.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -48,6 +48,8 @@ struct NewRow {
     payment: Payment,
     date: u64,
     derivation: Derivation,
+    /// The derivation with the other `--date-order`, if that gives another date.
+    swapped: Option<Derivation>,
 }
 
 /// The ids of the twins.
@@ -68,7 +70,9 @@ pub(super) async fn find(extract: &Extract, plan: &Plan, target: Target<'_>) -> 
     for &index in &plan.transfers {
         let TransferRow { transfer, date, .. } = extract.row(index)?;
         if let Some(derivation) = Derivation::of(transfer.id) {
-            rows.push(NewRow { index, payment: Payment::of(&transfer), date, derivation });
+            let swapped = derivation.with_day_and_month_swapped();
+            let swapped = swapped.filter(|swapped| extract.has_date_order && *swapped != derivation);
+            rows.push(NewRow { index, payment: Payment::of(&transfer), date, derivation, swapped });
         }
     }
 
@@ -104,18 +108,9 @@ fn may_be_same_row(one: Derivation, other: Derivation) -> bool {
     }
 }
 
-/// Returns each row's derivation with the day and the month swapped, if all have one, and they span several days.
-fn with_other_date_order(rows: &[NewRow]) -> Option<Vec<Derivation>> {
-    let spans_several_days = rows.iter().any(|row| row.derivation.day != rows[0].derivation.day);
-    if !spans_several_days {
-        return None;
-    }
-    rows.iter().map(|row| row.derivation.with_day_and_month_swapped()).collect()
-}
-
 /// Returns a time before which no twin that repeats one of the rows can have been created.
 fn earliest_twin_time(rows: &[NewRow]) -> u64 {
-    let swapped = with_other_date_order(rows).unwrap_or_default();
+    let swapped = rows.iter().filter_map(|row| row.swapped);
     let derivations = rows.iter().map(|row| row.derivation).chain(swapped);
     let days = derivations.map(|derivation| u64::from(derivation.day.unwrap_or(0)).saturating_mul(DAY));
     let dates = rows.iter().map(|row| row.date).filter(|date| *date != 0);
@@ -160,17 +155,17 @@ impl Twins {
 
     /// Returns the index of each repeated row, with the id of its twin.
     fn repeated(&self, rows: &[NewRow]) -> Vec<(usize, TransferId)> {
-        self.repeated_with_other_date_order(rows)
-            .unwrap_or_else(|| rows.iter().filter_map(|row| Some((row.index, self.twin_of(row)?))).collect())
+        let mut swappable = rows.iter().filter(|row| row.swapped.is_some());
+        let had_other_order = swappable.all(|row| self.swapped_twin_of(row).is_some());
+        let twin = |row: &NewRow| match self.swapped_twin_of(row) {
+            Some(twin) if had_other_order => Some(twin),
+            _ => self.twin_of(row),
+        };
+        rows.iter().filter_map(|row| Some((row.index, twin(row)?))).collect()
     }
 
-    /// Returns all rows with their twins, if all were imported before with the day and the month swapped.
-    fn repeated_with_other_date_order(&self, rows: &[NewRow]) -> Option<Vec<(usize, TransferId)>> {
-        let twin = |(row, swapped): (&NewRow, Derivation)| {
-            let id = self.derived.get(&row.payment)?.get(&swapped)?;
-            Some((row.index, *id))
-        };
-        rows.iter().zip(with_other_date_order(rows)?).map(twin).collect()
+    fn swapped_twin_of(&self, row: &NewRow) -> Option<TransferId> {
+        self.derived.get(&row.payment)?.get(&row.swapped?).copied()
     }
 
     fn twin_of(&self, row: &NewRow) -> Option<TransferId> {

@@ -92,7 +92,10 @@ impl Report {
     /// Adds what the plan has found, and compares the balances that it predicts.
     pub fn add_plan(&mut self, extract: &Extract, plan: &Plan) {
         self.problems.extend(plan.problems.iter().cloned());
-        if let Some(line) = plan.unconfirmed_lines.first() {
+        // A derived id depends on the row, so the source can't have reused it.
+        if let Some(line) = plan.unconfirmed_lines.first()
+            && !extract.has_derived_ids
+        {
             self.warnings.push(format!(
                 "{} row(s), such as line {line}, were treated as already imported because their ids and fields match, \
                  but their dates aren't in the ledger. If the source reuses an id for several payments, give each new \

@@ -18,6 +18,8 @@
 //!
 //! Not here: which of its two ids a row gets (`extract/draft.rs`).
 
+use std::slice;
+
 use aws_lc_rs::digest::{Context, SHA256};
 use jangbu_ledger::TransferId;
 use jiff::{ToSpan as _, civil::Date};
@@ -36,28 +38,19 @@ use crate::{
 pub(crate) struct OtherIds {
     /// The value id, or the reason why the text doesn't determine one.
     pub(crate) value: Result<u128, String>,
-    /// The spelling ids of the texts that an earlier import most likely saw, if the file has been saved again since.
-    /// They need not differ.
-    pub(crate) respelled: [u128; RESPELLINGS_COUNT],
+    /// The spelling ids of the other texts that an earlier import may have seen, if the file was saved again.
+    pub(crate) respelled: Vec<u128>,
 }
 
 /// A cell that `--id-from` names.
 pub(super) struct IdCell<'a> {
     pub(super) text: &'a str,
-    pub(super) kind: CellKind,
+    /// Whether the text comes from `--set`, so that no spreadsheet has changed it.
+    pub(super) is_fixed: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CellKind {
-    Amount,
-    OtherColumn,
-    /// The text comes from `--set`, so no spreadsheet has changed it.
-    Fixed,
-}
-
-/// A row is respelled with the decimals of its amounts or of all its numbers restored, each with its dates unchanged or
-/// in ISO 8601.
-pub(crate) const RESPELLINGS_COUNT: usize = 4;
+/// The most spellings of one row that are looked up. A date and three numbers have fewer.
+const SPELLINGS_MAX: usize = 128;
 
 /// The letters `jb`.
 const VALUE_ID_MARK: u16 = 0x6a62;
@@ -121,14 +114,14 @@ pub(super) fn canonical_id(text: &str) -> Option<u128> {
 /// a UUID in upper case.
 pub(super) fn other_ids_of_key(key: &str, text_ids: bool) -> Option<OtherIds> {
     if let Err(reason) = check_not_rounded(key) {
-        return Some(OtherIds { value: Err(reason), respelled: [text_id(key); RESPELLINGS_COUNT] });
+        return Some(OtherIds { value: Err(reason), respelled: Vec::new() });
     }
     let has_upper_case = key.bytes().any(|byte| byte.is_ascii_uppercase());
     if !key.contains('-') || !(has_upper_case || text_ids) {
         return None;
     }
     let uuid = canonical_id(&key.to_ascii_lowercase())?;
-    Some(OtherIds { value: Ok(uuid), respelled: [text_id(&key.to_ascii_uppercase()); RESPELLINGS_COUNT] })
+    Some(OtherIds { value: Ok(uuid), respelled: vec![text_id(&key.to_ascii_uppercase())] })
 }
 
 /// Returns the spelling id of a row with these cells.
@@ -141,21 +134,25 @@ pub(super) fn derived_spelling_id(cells: impl Iterator<Item = impl AsRef<str>>) 
 /// Returns the other ids of a row with these cells, whose amounts have `places` decimal places.
 pub(super) fn other_ids_of_row(cells: &[IdCell], places: u32, reading: &CsvOptions) -> OtherIds {
     let values: Vec<Result<Value, String>> = cells.iter().map(|cell| Value::of(cell.text, reading)).collect();
-    let respell = |padded_kinds: &[CellKind], has_iso_dates: bool| {
-        let texts = cells.iter().zip(&values).map(|(cell, value)| match value {
-            Ok(Value::Number(_)) if padded_kinds.contains(&cell.kind) => {
-                amount::with_all_places(cell.text, reading.notation, places)
+    let mut rows: Vec<Vec<String>> = vec![Vec::new()];
+    for (cell, value) in cells.iter().zip(&values) {
+        let mut spellings = vec![cell.text.to_owned()];
+        if let Ok(value) = value
+            && !cell.is_fixed
+        {
+            for spelling in value.common_spellings(cell.text, places, reading) {
+                if !spellings.contains(&spelling) {
+                    spellings.push(spelling);
+                }
             }
-            Ok(Value::Date(date)) if has_iso_dates => date.replace('T', " "),
-            _ => cell.text.to_owned(),
-        });
-        derived_spelling_id(texts)
-    };
+        }
+        let extended =
+            rows.iter().flat_map(|row| spellings.iter().map(|last| [&row[..], slice::from_ref(last)].concat()));
+        rows = extended.take(SPELLINGS_MAX).collect();
+    }
 
-    let amounts = [CellKind::Amount];
-    let numbers = [CellKind::Amount, CellKind::OtherColumn];
-    let respelled =
-        [respell(&amounts, false), respell(&amounts, true), respell(&numbers, false), respell(&numbers, true)];
+    // The first row has the file's own spelling.
+    let respelled = rows[1..].iter().map(|row| derived_spelling_id(row.iter())).collect();
     let values: Result<Vec<Value>, String> = values.into_iter().collect();
     OtherIds { value: values.map(|values| value_id(&values, reading)), respelled }
 }
@@ -186,6 +183,15 @@ impl Value {
         }
         check_not_ambiguous_number(cell, reading)?;
         Ok(Value::Text(canonical_text(cell)))
+    }
+
+    /// Returns the spellings that a bank or a spreadsheet commonly gives this value, which `cell` has.
+    fn common_spellings(&self, cell: &str, places: u32, reading: &CsvOptions) -> Vec<String> {
+        match self {
+            Value::Number(number) => amount::common_spellings(number, reading.notation, places),
+            Value::Date(date) => vec![date.replace('T', " "), with_leading_zeros(cell)],
+            Value::Text(_) => Vec::new(),
+        }
     }
 
     fn text(&self) -> &str {
@@ -292,6 +298,13 @@ fn canonical_text(cell: &str) -> String {
     }
     let words: Vec<&str> = cell.split_whitespace().collect();
     words.join(" ").as_str().nfc().collect()
+}
+
+/// Writes each single digit of a date with two digits: `3/1/2026` becomes `03/01/2026`.
+fn with_leading_zeros(date: &str) -> String {
+    let parts = date.split_inclusive(|character: char| !character.is_ascii_digit());
+    let has_one_digit = |part: &str| part.bytes().filter(u8::is_ascii_digit).count() == 1;
+    parts.map(|part| if has_one_digit(part) { format!("0{part}") } else { part.to_owned() }).collect()
 }
 
 fn days_since_epoch(date: Date) -> Option<u16> {

@@ -13,7 +13,7 @@ use unicode_normalization::is_nfc;
 use super::{
     AMOUNTS, FIELDS, Field, Origin, Table,
     columns::{Columns, Place},
-    ids::{self, CellKind, IdCell, OtherIds},
+    ids::{self, IdCell, OtherIds},
 };
 use crate::{
     export::columns::limit_in_cell,
@@ -160,12 +160,7 @@ impl Row<'_> {
         }
         let mut cells = Vec::new();
         for part in &self.columns.id_from {
-            let kind = match part.place {
-                Place::Column(_) if part.is_amount => CellKind::Amount,
-                Place::Column(_) => CellKind::OtherColumn,
-                Place::Value(_) | Place::Absent => CellKind::Fixed,
-            };
-            cells.push(IdCell { text: self.text_at(&part.place), kind });
+            cells.push(IdCell { text: self.text_at(&part.place), is_fixed: !matches!(part.place, Place::Column(_)) });
         }
 
         let reading = self.table.reading;

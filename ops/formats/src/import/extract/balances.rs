@@ -16,7 +16,8 @@ use jangbu_ledger::AccountId;
 use super::{Extract, Origin, Problem, ProblemKind, posted};
 use crate::text;
 
-const NOT_COVERED: &str = "no recorded balance includes this row: remove the row if it is pending or was reverted";
+const NOT_COVERED: &str = "no recorded balance includes this row: remove the row if it is pending or was reverted, and \
+    otherwise enter its balance";
 
 /// The result of a check.
 #[derive(Default)]
@@ -62,6 +63,9 @@ impl Extract {
         let mut accounts: HashMap<AccountId, Running> = HashMap::new();
         // These are the indexes of the blank rows that no balance has followed yet.
         let mut uncovered = BTreeSet::new();
+        // These are the indexes of the blank rows that add up to zero, so that no balance can confirm them.
+        let mut cancelling = Vec::new();
+        let mut has_confirmed_blanks = false;
         for index in 0..self.len() {
             let (row, recorded) = self.row_and_balances(index)?;
             let amount = i128::try_from(posted(&row.transfer)).expect("an amount is read as an i128");
@@ -91,10 +95,10 @@ impl Extract {
                 for blank in &blanks {
                     uncovered.remove(&blank.index);
                 }
-                // A balance can't confirm blank rows that cancel out, such as a reverted payment and its reversal.
-                let cancel_out = !blanks.is_empty() && sum_of(&blanks) == 0;
-                if cancel_out {
-                    uncovered.extend(blanks.iter().map(|blank| blank.index));
+                if sum_of(&blanks) == 0 {
+                    cancelling.extend(blanks.iter().map(|blank| blank.index));
+                } else if expected == Some(recorded) {
+                    has_confirmed_blanks = true;
                 }
                 let Some(expected) = expected.filter(|expected| *expected != recorded) else { continue };
                 let missing = missing_blanks(&blanks, expected.saturating_sub(recorded));
@@ -109,6 +113,10 @@ impl Extract {
             }
         }
 
+        // If the statement has a balance for each settled row, they are a reverted payment and its reversal.
+        if !has_confirmed_blanks {
+            uncovered.extend(cancelling);
+        }
         for index in uncovered {
             checked.problems.push(self.row(index)?.problem(ProblemKind::BalanceAfter, NOT_COVERED));
         }

@@ -15,7 +15,7 @@ use crate::{
     failure::{Failure, IoContext},
     import::csv::{
         CsvOptions, Table,
-        ids::{OtherIds, RESPELLINGS_COUNT, repeated_spelling_id, repeated_value_id},
+        ids::{OtherIds, repeated_spelling_id, repeated_value_id},
     },
 };
 
@@ -122,12 +122,16 @@ impl Draft {
     fn number_equal_rows(&mut self) {
         let mut spelling_counts = HashMap::new();
         let mut value_counts = HashMap::new();
-        let mut respelled_counts: [HashMap<u128, u64>; RESPELLINGS_COUNT] = Default::default();
         for (entry, mut others) in self.extract.entries.iter_mut().zip(mem::take(&mut self.alternatives.derived)) {
-            let spelling_id = repeated_spelling_id(entry.id(), count(&mut spelling_counts, entry.id()));
-            others.value = others.value.map(|id| repeated_value_id(id, count(&mut value_counts, id)));
-            for (id, counts) in others.respelled.iter_mut().zip(&mut respelled_counts) {
-                *id = repeated_spelling_id(*id, count(counts, *id));
+            let mut occurrence = count(&mut spelling_counts, entry.id());
+            let spelling_id = repeated_spelling_id(entry.id(), occurrence);
+            if let Ok(value_id) = &mut others.value {
+                occurrence = count(&mut value_counts, *value_id);
+                *value_id = repeated_value_id(*value_id, occurrence);
+            }
+            // Rows with equal values had one spelling in an earlier file.
+            for id in &mut others.respelled {
+                *id = repeated_spelling_id(*id, occurrence);
             }
             entry.id = spelling_id.to_ne_bytes();
             self.alternatives.transfers.insert(spelling_id, others);

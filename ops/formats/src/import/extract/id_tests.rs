@@ -118,6 +118,26 @@ fn a_row_keeps_a_spelling_id_that_the_cluster_has() {
 }
 
 #[test]
+fn a_row_finds_the_spelling_id_of_its_common_other_spellings() {
+    let reading = CsvOptions {
+        date_order: "mdy".parse().unwrap(),
+        notation: Some("1,234.56".parse().unwrap()),
+        ..statement(&["Date", "Nr", "Out", "Rest"])
+    };
+    let id = |row: &str, existing: &[u128], new_ids| {
+        ids(&read(&format!("Date;Nr;Out;Rest\n{row}\n"), &reading, existing, new_ids))
+    };
+    for (earlier, later) in [
+        ("03/01/2026;1;900.00;100.00", "3/1/2026;1;900;100"),
+        ("2026-03-01;1000;1,200.50;-1,234,567.00", "2026-03-01;1000;1200.5;-1234567"),
+        ("2026-03-01;1;900;0.5", "2026-03-01;1;900.00;0.50"),
+    ] {
+        let stored = id(earlier, &[], NewIds::BySpelling);
+        assert_eq!(id(later, &stored, NewIds::ByValue), stored, "{later}");
+    }
+}
+
+#[test]
 fn a_uuid_is_read_in_either_case_unless_the_cluster_has_its_spelling_id() {
     let file = format!("{HEADER},flags,pending_id\n{UUID},{UUID},2,5,1,1,post_pending_transfer,{UUID}\n");
     for text_ids in [false, true] {

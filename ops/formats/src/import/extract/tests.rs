@@ -423,6 +423,7 @@ fn a_row_that_no_balance_covers_is_named_by_its_own_line() {
         ("500,500 -5, 5, -20,480", vec![1, 2]),
         // These statements have only the balance at the end of each day.
         ("500, -20,480 -5, -6, -7,462", vec![]),
+        ("500,500 -20, -1,479 -5, 5, -7,472", vec![]),
         ("500, -20,480 -5, -6, -7,468", vec![3]),
         ("500, -20,480 -5, -6, -7,473", vec![2, 3]),
     ] {
