@@ -5,7 +5,7 @@
 //!
 //! The first message of a batch is sent alone, and the rest are pipelined once it is stored. Otherwise, if an unrelated
 //! message had taken the first one's sequence number, the second would be stored after it, and an event would be lost.
-//! Within a batch that can't be prevented, so the publisher detects it, and exits.
+//! Within a batch that can't be prevented, so the publisher detects it and exits, and does so again after a restart.
 //!
 //! Invariants
 //! * A publisher pipelines only after its own message, and every other publisher continues from the stream's last
@@ -14,7 +14,7 @@
 //!   while the replica catches up, so a restarted replica would reject messages that the others store.
 //! * No message has `Nats-Msg-Id`. The server would drop an event that is sent again after a purge or a rewind.
 
-use std::{fmt::Display, future::ready, path::Path};
+use std::{fmt::Display, future::ready, ops::Range, path::Path};
 
 use async_nats::{
     ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError,
@@ -26,6 +26,7 @@ use async_nats::{
     },
     rustls::ClientConfig,
 };
+use futures_util::{StreamExt as _, stream::iter};
 use jangbu_client::Cursor;
 use jangbu_program::{
     Failure,
@@ -48,6 +49,9 @@ const LEDGER_HEADER: &str = "Jangbu-Ledger";
 /// A batch is sent before its acknowledgements are read, and the NATS client blocks at 5,000 unread ones.
 const BATCH_EVENTS_MAX: usize = 2_000;
 
+/// How many stored messages are requested at the same time, so that a distant server doesn't delay a start for long.
+const READS_IN_FLIGHT_MAX: usize = 32;
+
 pub(crate) struct Nats {
     servers: Vec<ServerAddr>,
     /// The file with a token, or USER:PASSWORD. It is read for each connection.
@@ -60,6 +64,8 @@ pub(crate) struct Nats {
     connection: Option<Context>,
     /// The stream's sequence number of the message that the next batch follows.
     last_sequence: u64,
+    /// Whether the end of the stream has been checked for a displaced event, which is done once after a start.
+    has_checked_end: bool,
     /// The server's report of a missing permission. It arrives apart from the refused request, which gets no reply.
     violation: watch::Sender<Option<String>>,
 }
@@ -93,6 +99,7 @@ impl Nats {
             ledger,
             connection: None,
             last_sequence: 0,
+            has_checked_end: false,
             violation: watch::Sender::new(None),
         })
     }
@@ -170,6 +177,11 @@ impl Nats {
         let ledger = last.headers.get(LEDGER_HEADER).and_then(|value| value.as_str().parse::<u32>().ok());
         match cursor.zip(ledger) {
             Some((cursor, ledger)) if last.subject.as_str() == self.subject => {
+                if !self.has_checked_end {
+                    let first = self.last_sequence.saturating_sub(BATCH_EVENTS_MAX as u64).max(1);
+                    self.require_events(connection, first..self.last_sequence).await?;
+                    self.has_checked_end = true;
+                }
                 Ok(Stored::At(Position::after(cursor, ledger)))
             }
             _ => {
@@ -213,17 +225,18 @@ impl Nats {
         }
 
         let mut sent = Sent::Acknowledged;
-        let mut previous_if_refused = None;
-        for ((acknowledgement, message), place) in acknowledgements.into_iter().zip(messages).zip(sequence + 1..) {
+        let mut was_previous_refused = false;
+        for (acknowledgement, previous) in acknowledgements.into_iter().zip(sequence..) {
             match acknowledgement.await {
-                Ok(_) => {
-                    if let Some(refused) = previous_if_refused.take() {
-                        self.require_stored(connection, place - 1, refused).await?;
-                    }
+                // Another publisher has stored the previous event, or an unrelated message has taken its place.
+                Ok(_) if was_previous_refused => {
+                    self.require_events(connection, previous..previous + 1).await?;
+                    was_previous_refused = false;
                 }
+                Ok(_) => {}
                 Err(error) if error.kind() == PublishErrorKind::WrongLastSequence => {
                     sent = Sent::Overtaken;
-                    previous_if_refused = Some(message.cursor);
+                    was_previous_refused = true;
                 }
                 Err(error) => return Err(self.failed(error)),
             }
@@ -231,22 +244,27 @@ impl Nats {
         Ok(sent)
     }
 
-    /// Fails unless the stream has an event at its sequence number. The server has refused that event, but has stored
-    /// the next one, so either another publisher has stored it, or an unrelated message has taken its place.
-    async fn require_stored(&self, connection: &Context, sequence: u64, cursor: Cursor) -> Result<(), SinkError> {
+    /// Fails if one of these messages isn't a publisher's. It has then taken the place of an event.
+    async fn require_events(&self, connection: &Context, sequences: Range<u64>) -> Result<(), SinkError> {
         let stream = connection.get_stream_no_info(&self.stream).await.map_err(|error| self.failed(error))?;
-        let stored = stream.get_raw_message(sequence).await.map_err(|error| self.failed(error))?;
-        if stored.headers.get(CURSOR_HEADER).is_some_and(|value| value.as_str() == cursor.to_string()) {
-            return Ok(());
+        let mut reads = iter(sequences).map(|sequence| stream.get_raw_message(sequence)).buffered(READS_IN_FLIGHT_MAX);
+        while let Some(read) = reads.next().await {
+            match read {
+                Ok(stored) if stored.headers.get(CURSOR_HEADER).is_none() => {
+                    let message = format!(
+                        "an event is missing from stream {}: the message with sequence {} was not published by \
+                         jangbu-publish",
+                        self.stream, stored.sequence
+                    );
+                    let advice = "stop the other client, purge the stream once its consumers have reached that \
+                         message, and start with --from CURSOR, using the last event that they have applied";
+                    return Err(Failure::usage(message).advise(advice).into());
+                }
+                Err(error) if error.kind() != LastRawMessageErrorKind::NoMessageFound => return Err(self.failed(error)),
+                _ => {}
+            }
         }
-        let message = format!(
-            "event {cursor} is missing from stream {}: the message with sequence {sequence} was not published by \
-             jangbu-publish",
-            self.stream
-        );
-        let advice = "stop the other client, purge the stream once its consumers have reached that message, and start \
-             with --from CURSOR, using the last event that they have applied";
-        Err(Failure::usage(message).advise(advice).into())
+        Ok(())
     }
 
     /// Returns a future that ends once the server has reported a missing permission.

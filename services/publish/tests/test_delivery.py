@@ -127,6 +127,8 @@ class Streams(Case):
             link.sendall(b"PUB jangbu 2\r\n{}\r\n")
             world.pay(1)  # in case the publisher has caught up
             self.assertIn("was not published by jangbu-publish", publisher.finish(2))
+        restarted = world.publisher(*nats.sink("--from", "start", "--once"))
+        self.assertIn("was not published by jangbu-publish", restarted.finish(2))
 
 
 class Webhooks(Case):
