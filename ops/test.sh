@@ -45,14 +45,14 @@ marketplace spare     2        1      examples/marketplace clients/python docs/c
 publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md docs/operating/rebooking.md docs/operating/incorrect-payments.md
 tlog        spare     1        1      services/tlog docs/guides/transparency-log.md
 fraud       spare     2        1      services/fraud docs/guides/fraud.md
-vouchers    spare     7        2      services/vouchers tests/browser
-migration   spare     3        1      ops/migrate docs/guides/migrate.md docs/guides/migrate-journals.md
-console     spare     5        2      ops/console tests/browser tests/oidc
+vouchers    spare     14       2      services/vouchers tests/browser
+migration   spare     4        1      ops/migrate docs/guides/migrate.md docs/guides/migrate-journals.md
+console     spare     8        2      ops/console tests/browser tests/oidc
 deploy      spare     1        1      ops/deploy
 alerts      spare     8        1      ops/deploy/helm/files/alerts.yaml ops/cluster node/src/metrics* node/src/health* tests/alerts
 compose     spare     1        3      compose.yaml ops/deploy/container tests/compose tests/image.sh
 crates      spare     1        3      Cargo.lock *Cargo.toml .config clients/rust
-budget      spare     6        1      bench/budget ledger proto raft-store
+budget      spare     9        1      bench/budget ledger proto raft-store
 checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
