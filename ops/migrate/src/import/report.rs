@@ -254,8 +254,8 @@ pub fn check(problems: &[Problem]) -> Result<(), Failure> {
             Kind::Unhealthy,
             "don't match their recorded balance",
             "remove pending and reverted rows, and add a row for each fee that has its own column; check the direction \
-             and --newest-first; if an account's first row is listed, the ledger lacks its opening balance or an \
-             earlier row, or already has some of these rows",
+             and --newest-first; if an account's first row is listed, the ledger is missing its opening balance or \
+             an earlier row, or already has some of these rows",
         ),
         (
             ProblemKind::Journal,
