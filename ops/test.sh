@@ -45,7 +45,7 @@ marketplace spare     2        1      examples/marketplace clients/python docs/c
 publisher   spare     2        1      services/publish docs/guides/publish.md docs/guides/reporting.md docs/operating/rebooking.md docs/operating/incorrect-payments.md
 tlog        spare     1        1      services/tlog docs/guides/transparency-log.md
 fraud       spare     2        1      services/fraud docs/guides/fraud.md
-vouchers    spare     14       2      services/vouchers tests/browser
+vouchers    spare     10       2      services/vouchers tests/browser
 migration   spare     4        1      ops/migrate docs/guides/migrate.md docs/guides/migrate-journals.md
 console     spare     8        2      ops/console tests/browser tests/oidc
 deploy      spare     1        1      ops/deploy
