@@ -302,6 +302,7 @@ impl Group {
         let campaigns = Campaigns {
             raft: self.raft.clone(),
             log: self.log_stats.clone(),
+            peers: peers.clone(),
             condition: self.condition.clone(),
             entropy: process.environment.entropy.clone(),
             timings: peers.common.timings.clone(),

@@ -7,10 +7,12 @@
 //!
 //! * after a failed election, for a period that doubles with each term in which nothing is committed;
 //! * after a slow disk sync during an election, because the next sync, on another node, may be just as slow;
-//! * after stepping down, so that it doesn't regain the leadership before its successor is ready.
+//! * after stepping down, so that it doesn't regain the leadership before its successor is ready;
+//! * while it is a silent leader (`watchdog.rs`). openraft makes a leader campaign after a failed transfer, and that
+//!   leader has the longest log, so it would win the election that its silence is meant to force.
 //!
 //! Invariants
-//! * No delay exceeds `DELAY_MAX`, and the node still grants votes during a delay.
+//! * No delay exceeds `DELAY_MAX` or the silence, and the node still grants votes during a delay.
 //! * The first election after a leader's failure isn't delayed, and a commit resets the backoff.
 //! * A failed pre-vote doesn't increase the backoff, because it doesn't change the term. Granting a vote in a new term
 //!   does increase it.
@@ -25,6 +27,7 @@ use crate::{
     config::{SLOW_SYNC, Timings},
     environment::Entropy,
     group::condition::Condition,
+    peers::Peers,
 };
 
 /// The longest delay. It allows four slow syncs, two of which first wait for an earlier sync.
@@ -36,6 +39,7 @@ const JITTER_PERCENT: u32 = 25;
 pub struct Campaigns {
     pub raft: Raft,
     pub log: LogStats,
+    pub peers: Arc<Peers>,
     pub condition: Arc<Condition>,
     pub entropy: Arc<dyn Entropy>,
     pub timings: Timings,
@@ -55,12 +59,18 @@ impl Campaigns {
             backoff.observe_sync(self.log.unsynced_for());
             self.condition.findings().election_sync_max = backoff.sync_max;
 
-            let is_delayed = Instant::now() < backoff.until || self.condition.has_stepped_down_within(DELAY_MAX);
+            let is_delayed = Instant::now() < backoff.until
+                || self.condition.has_stepped_down_within(DELAY_MAX)
+                || self.is_silent_leader();
             if is_delayed != was_delayed {
                 self.raft.runtime_config().elect(!is_delayed);
                 was_delayed = is_delayed;
             }
         }
+    }
+
+    fn is_silent_leader(&self) -> bool {
+        self.peers.common.is_silent() && self.raft.metrics().borrow_watched().state.is_leader()
     }
 }
 
