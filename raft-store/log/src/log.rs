@@ -68,6 +68,7 @@ pub(crate) use writer::OnDurable;
 use writer::{Queue, SegmentWriter};
 
 use crate::{
+    RecentMean,
     blocking::{Blocking, Lane, run_blocking},
     error::{Fatal, StoreError},
     identity::{DataDirectory, OpenIdentity},
@@ -131,6 +132,8 @@ pub(crate) struct Log {
     /// closed.
     anchor_file: Mutex<Option<AnchorFile>>,
     sync_times: SyncTimes,
+    /// This mean includes the writes and the waits for the Log lane, because a commit waits for these too.
+    recent_sync_time: RecentMean,
 }
 
 /// The part of the log that is in memory. It is ahead of the disk by what is queued.
@@ -547,9 +550,9 @@ impl LogStats {
         self.0.memory().queue.unsynced_for()
     }
 
-    /// Returns the mean duration of the last few syncs.
+    /// Returns the mean duration of the last few syncs, each with the write that precedes it.
     pub fn recent_sync_time(&self) -> Duration {
-        self.0.sync_times.recent.get()
+        self.0.recent_sync_time.get()
     }
 
     /// Returns the durations of the syncs since the log was opened.

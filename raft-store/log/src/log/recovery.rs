@@ -78,6 +78,7 @@ use super::{
     writer::{Queue, SegmentWriter},
 };
 use crate::{
+    RecentMean,
     blocking::Blocking,
     error::{Fatal, REPLACE_ADVICE, StoreError},
     identity::DataDirectory,
@@ -173,6 +174,7 @@ pub(super) fn open(
         spares: Mutex::new(Spares::new(ready, spare_number)),
         anchor_file: Mutex::new(anchor_file),
         sync_times: SyncTimes::default(),
+        recent_sync_time: RecentMean::default(),
         dir,
     });
     if !has_skipped_entries {

@@ -9,8 +9,6 @@ use std::{
     time::Duration,
 };
 
-use crate::RecentMean;
-
 /// The number of finite bucket bounds. Each is twice the one before, from 62.5 µs for a good disk to 16 s for a dead
 /// one.
 const BOUNDS: usize = 19;
@@ -21,7 +19,6 @@ pub(super) struct SyncTimes {
     /// The number of syncs in each bucket. The last bucket counts the syncs that exceeded every bound.
     counts: [AtomicU64; BOUNDS + 1],
     sum_ns: AtomicU64,
-    pub(super) recent: RecentMean,
 }
 
 /// A copy of the histogram of sync durations.
@@ -39,7 +36,6 @@ impl SyncTimes {
         let bucket = bounds().position(|bound| took <= bound).unwrap_or(BOUNDS);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_ns.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
-        self.recent.record(took);
     }
 
     pub(super) fn read(&self) -> SyncHistogram {

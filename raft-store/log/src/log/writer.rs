@@ -312,6 +312,7 @@ impl Log {
         memory.queue.durable = written.end;
         let previous_end = std::mem::replace(&mut memory.durable_end, round_end);
         memory.is_anchor_stale = true;
+        self.recent_sync_time.record(memory.queue.unsynced_for());
         memory.queue.writing_since = Some(Instant::now());
         drop(memory);
 
