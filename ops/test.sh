@@ -53,6 +53,7 @@ alerts      spare     8        1      ops/deploy/helm/files/alerts.yaml ops/clus
 compose     spare     1        3      compose.yaml ops/deploy/container tests/compose tests/image.sh
 crates      spare     1        3      Cargo.lock *Cargo.toml .config clients/rust
 budget      spare     9        1      bench/budget ledger proto raft-store
+baseline    spare     1        0      simulation node/src/group node/src/peers lib/transport
 checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
@@ -75,7 +76,7 @@ suite_default() {
     stage "planted bugs fit the sources" simulation/bugs.sh --check
     build_for "the default suite" "${DEFAULT_TARGETS[@]}"
     stage "unit, golden and property tests, and a failover" rust_tests "${DEFAULT_TARGETS[@]}"
-    stage "six seeds" "$binaries/jangbu-sim" run --seeds "$seed..$((seed + 6))"
+    stage "twelve seeds" "$binaries/jangbu-sim" run --seeds "$seed..$((seed + 12))"
     if $full; then
         stage "plain cargo test, in the dev profile" cargo test --locked --no-fail-fast
     fi
@@ -244,8 +245,13 @@ suite_sim() {
         built='' # a later suite must get the plain simulator back
     else
         stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
-        stage "random plans" "$binaries/jangbu-sim" run --seeds 6..400 --minutes 2
+        stage "random plans" "$binaries/jangbu-sim" run --seeds 12..1000 --minutes 1.75
     fi
+}
+
+suite_baseline() {
+    build_for "all programs" --bins
+    stage "pauses and leader changes" "$binaries/jangbu-sim" baseline
 }
 
 suite_checker() {

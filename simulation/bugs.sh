@@ -2,7 +2,7 @@
 # Measures what the simulation finds: switches on one known bug after the other, and counts the seeds until an invariant
 # breaks.
 #
-#   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each
+#   simulation/bugs.sh            every bug of simulation/bugs/, for at most 400 seeds each
 #   simulation/bugs.sh NAME…      only these
 #   simulation/bugs.sh --build    only builds the simulator with the bugs, and prints its path
 #   simulation/bugs.sh --check    only whether every patch still fits the sources (a second; no build)
@@ -108,7 +108,7 @@ fi
 find_bug() {
     local bug=$1 scenario seed invariant run
     scenario=$(sed -n 's/^Scenario: //p' "simulation/bugs/$bug.patch")
-    for ((seed = first_seed; seed < first_seed + 100; seed++)); do
+    for ((seed = first_seed; seed < first_seed + 400; seed++)); do
         run=("$simulator" run --seeds "$seed..$((seed + 1))" --twice-percent 0 ${scenario:+--scenario "$scenario"})
         invariant=$(JANGBU_BUG=$bug "${run[@]}" | awk '/^FAILED/ { getline; print $1 }')
         # A run has found nothing if it only missed a mark, or if it also fails without the bug.

@@ -8,6 +8,7 @@
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
+pub mod administrator;
 pub mod backup;
 mod bootstrap;
 pub mod consumer;
@@ -38,7 +39,7 @@ use tokio::time::{Instant, sleep};
 use self::operator_api::{OperatorApi, Stub};
 pub use self::{
     bootstrap::bootstrap,
-    customer::{customer, customer_number},
+    customer::{customer, customer_number, is_customer},
     finisher::finisher,
     operator::operator,
 };

@@ -375,6 +375,10 @@ impl<'a> Cluster<'a> {
             self.spawn_observer("members", operator);
         }
 
+        if self.plan.administers {
+            self.spawn_observer("administrator", actors::administrator::run(self.recorder.clone(), self.plan.clone()));
+        }
+
         if let Some(message_faults) = self.message_faults.clone() {
             self.spawn_observer("replayer", relay::replayer(self.recorder.clone(), message_faults));
         }

@@ -18,6 +18,7 @@ mod log_time_is_right;
 mod membership_changes_are_durable;
 pub mod payments_go_on;
 mod read_replicas_never_vote;
+pub mod suspensions_hold;
 mod term_is_monotone;
 mod version_is_known;
 mod version_is_known_to_all;
@@ -363,6 +364,11 @@ pub const TABLE: &[Entry] = &[
         name: "a_rollback_is_detected",
         about: "a voter on an old copy of its disk is fenced before it votes or acknowledges; a correct node never is",
     },
+    Entry {
+        name: suspensions_hold::NAME,
+        about: "a suspension stops the writes and commands that follow it in the log, and nothing else is stopped",
+    },
+    Entry { name: "commands_are_recorded", about: "the audit trail has the record of each acknowledged command" },
     Entry { name: "a_node_stops_only_for_a_reason", about: "a node exits only after a fatal fault" },
     Entry {
         name: "a_node_stops_when_it_is_told_to",

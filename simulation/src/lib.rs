@@ -8,6 +8,7 @@
 
 pub mod actors;
 pub mod auditor;
+pub mod baseline;
 pub mod client_adapter;
 pub mod cluster;
 pub mod cpu;

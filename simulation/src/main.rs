@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Parser, Subcommand};
 use jangbu_simulation::{
-    determinism, invariants, marks, minimize,
+    baseline, determinism, invariants, marks, minimize,
     plan::{Plan, file, reference},
     printer::{self, Verbosity},
     recorder::Violation,
@@ -77,6 +77,12 @@ enum Command {
         which: Which,
         #[arg(long)]
         out: Option<PathBuf>,
+    },
+    /// Compares the pauses and leader changes under single faults with stored values.
+    Baseline {
+        /// The file with the faults and their expected results.
+        #[arg(default_value = "simulation/baseline.toml")]
+        file: PathBuf,
     },
     /// Lists the scenarios, faults and their fields, client habits, invariants and marks.
     List,
@@ -186,6 +192,7 @@ fn execute(command: Command) -> anyhow::Result<bool> {
         Command::Replay(options) => replay(options),
         Command::Minimize { which, out, minutes } => shrink(&which.plan()?, out, minutes),
         Command::Report { which, out } => write_report(&which, out),
+        Command::Baseline { file } => baseline::compare(&file),
         Command::List => {
             list();
             Ok(true)

@@ -74,6 +74,9 @@ pub struct Plan {
     /// Whether further callers declare ledgers and use names.
     #[serde(default)]
     pub uses_names: bool,
+    /// Whether administrators send random commands, such as suspensions.
+    #[serde(default)]
+    pub administers: bool,
     /// Whether a backup reads snapshots and the log from the voters.
     #[serde(default)]
     pub takes_backups: bool,
@@ -352,6 +355,7 @@ impl Plan {
             callers_sharing: 0,
             repeats_chains: false,
             uses_names: false,
+            administers: false,
             takes_backups: false,
             pendings_quota: None,
             forges_records: false,
@@ -385,6 +389,7 @@ impl Plan {
         let has_other_callers = self.callers_sharing > 0
             || self.repeats_chains
             || self.uses_names
+            || self.administers
             || self.pendings_quota.is_some()
             || self.read_replicas > 0
             || self.forges_records

@@ -55,6 +55,18 @@ impl Rng {
         &items[self.below(items.len() as u64) as usize]
     }
 
+    /// Returns an item with a probability in proportion to its weight. Panics if no item has a weight.
+    pub fn pick_weighted<'a, T>(&mut self, items: &'a [T], weight_of: impl Fn(&T) -> u64) -> &'a T {
+        let mut drawn = self.below(items.iter().map(&weight_of).sum());
+        for item in items {
+            if drawn < weight_of(item) {
+                return item;
+            }
+            drawn -= weight_of(item);
+        }
+        unreachable!("the drawn number is below the sum of the weights")
+    }
+
     /// Puts the items in random order, by the Fisher-Yates shuffle.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {

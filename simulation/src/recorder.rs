@@ -15,7 +15,7 @@ use std::{
 };
 
 use jangbu_client::Cursor;
-use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_proto::cluster::v1::{AuditRecord, StatusReply};
 use serde::{Deserialize, Serialize};
 
 pub use self::member_changes::{HostAction, MemberChanges};
@@ -160,6 +160,10 @@ pub struct RunData {
     /// A binary was refused as too old for the cluster's version.
     pub has_refused_older_binary: bool,
     pub books: Option<Books>,
+    /// The audit trail, which is read after the books.
+    pub audit_trail: Vec<AuditRecord>,
+    /// The audit records that the administrators have received as responses.
+    pub acknowledged_records: Vec<AuditRecord>,
     /// The quota and the low disks that the run has had.
     pub limits: Limits,
     /// What the consumer of change events has stored, if the run has one.

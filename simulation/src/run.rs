@@ -16,6 +16,7 @@ use crate::{
     invariants::{
         each_event_arrives_once, leaders_stay,
         payments_go_on::{self, Pause},
+        suspensions_hold,
     },
     mark_detection,
     marks::{self, MarkCount},
@@ -44,6 +45,9 @@ pub struct Outcome {
     /// By fault: the longest time without an acknowledged payment while a majority was healthy.
     #[serde(default)]
     pub pauses_ms: BTreeMap<String, u64>,
+    /// How often a leader was elected after the first.
+    #[serde(default)]
+    pub leader_changes: u64,
     /// Transfers by status.
     pub statuses: BTreeMap<String, u64>,
     pub faults: BTreeMap<String, u64>,
@@ -102,6 +106,7 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> RecordedRun {
             vouchers.check(books, &recorder);
         }
         finished.check_consumed_events(books);
+        finished.check_audit_trail(books);
     }
     finished.check_pauses();
     finished.check_elections();
@@ -190,6 +195,19 @@ impl<'a> FinishedRun<'a> {
         }
     }
 
+    /// Checks that the audit trail has each acknowledged command, and that its suspensions have had their effect.
+    fn check_audit_trail(&self, books: &Books) {
+        let trail = std::mem::take(&mut self.recorder.data().audit_trail);
+        let acknowledged = std::mem::take(&mut self.recorder.data().acknowledged_records);
+        if let Some(record) = acknowledged.iter().find(|record| !trail.contains(record)) {
+            let text = format!("the acknowledged record {} of entry {} is missing", record.number, record.log_index);
+            self.recorder.violation("commands_are_recorded", text);
+        }
+        if let Err(text) = suspensions_hold::check(&trail, &self.history, &books.events) {
+            self.recorder.violation(suspensions_hold::NAME, text);
+        }
+    }
+
     /// Reports the first pause of payments that is longer than the faults justify.
     fn check_pauses(&self) {
         for pause in &self.pauses {
@@ -233,6 +251,8 @@ impl<'a> FinishedRun<'a> {
         for mark in mark_detection::names::in_history(history, books) {
             counts.push(mark.times(1));
         }
+        let suspended_count = history.iter().filter(|call| suspensions_hold::is_suspended(&call.answer)).count();
+        counts.push(marks::WRITE_SUSPENDED.times(suspended_count as u64));
         if self.race.races_count >= race_summary::RACES_MIN {
             counts.push(marks::RACED_OFTEN.times(self.race.races_count as u64));
         }
@@ -275,6 +295,7 @@ impl<'a> FinishedRun<'a> {
             calls: self.history.len() as u64,
             transfers: self.verdict.statuses.values().sum(),
             pauses_ms: payments_go_on::longest_by_fault(&self.pauses, &data.faults),
+            leader_changes: data.elections.len().saturating_sub(1) as u64,
             statuses: self.verdict.statuses.iter().map(|(status, count)| (status_name(status), *count)).collect(),
             faults: stats.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
             faults_skipped: count_skipped(&data.trace),

@@ -38,6 +38,11 @@ pub fn customer_number(node: usize) -> u32 {
     FIRST_NUMBER + node as u32
 }
 
+/// Returns whether the client with this number is a customer. A cluster has at most five initial members.
+pub fn is_customer(number: u32) -> bool {
+    (FIRST_NUMBER..customer_number(5)).contains(&number)
+}
+
 /// Returns the first payment of a customer. To recognize a repeated old payment, a node reads its state from the disk,
 /// which is where applying can block.
 pub(super) fn old_payment() -> Transfer {

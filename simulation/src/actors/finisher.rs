@@ -9,7 +9,7 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use jangbu_client::Client;
-use jangbu_proto::cluster::v1::{AdminCommand, AuditRequest, VerifyRequest, admin_command::Command};
+use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, AuditRequest, VerifyRequest, admin_command::Command};
 use jangbu_raft_store::control::{VERSION_MAX, VERSION_WITH_NAMES};
 use prost::Message as _;
 use tokio::time::{Instant, sleep, timeout};
@@ -273,30 +273,38 @@ async fn compare_books(recorder: &Recorder, seed: u64, nodes: &[usize]) -> Resul
             recorder.violation("the_replicas_agree", format!("n{} and n{}: {text}", nodes[0] + 1, node + 1));
         }
     }
-    let names_after = read_names_after(recorder, nodes[0]).await?;
-    recorder.data().books = first_books.map(|books| Books { names_after, ..books });
+    let audit_trail = read_audit_trail(nodes[0]).await?;
+    let mut data = recorder.data();
+    let names_after = names_after(&audit_trail, data.observations[&nodes[0]].status.cluster_version);
+    data.books = first_books.map(|books| Books { names_after, ..books });
+    data.audit_trail = audit_trail;
     Ok(())
 }
 
-/// Reads from a member's audit trail after which log time the cluster's version has names, if it has them.
-async fn read_names_after(recorder: &Recorder, node: usize) -> Result<Option<u64>, String> {
+/// Reads a member's audit trail, page by page.
+async fn read_audit_trail(node: usize) -> Result<Vec<AuditRecord>, String> {
     let operator = OperatorApi::new([node], Duration::from_secs(20), 3);
-    let mut from_number = 1;
+    let mut records = Vec::new();
     loop {
-        let page = operator.call(Stub::audit, AuditRequest { from_number, limit: PAGE_ROWS }).await;
+        let request = AuditRequest { from_number: records.len() as u64 + 1, limit: PAGE_ROWS };
+        let page = operator.call(Stub::audit, request).await;
         let page = page.map_err(|error| format!("the audit trail could not be read: {}", error.message()))?;
-        for record in page.records.iter().filter(|record| record.refused.is_empty()) {
-            let command = AdminCommand::decode(&record.command[..]).expect("the node has applied the command").command;
-            if matches!(command, Some(Command::RaiseVersion(raise)) if raise.version >= VERSION_WITH_NAMES) {
-                return Ok(Some(record.timestamp));
-            }
+        if page.records.is_empty() {
+            return Ok(records);
         }
-        from_number += u64::from(PAGE_ROWS);
-        if from_number > page.records_count {
-            let first_version = recorder.data().observations[&node].status.cluster_version;
-            return Ok((first_version >= VERSION_WITH_NAMES).then_some(0));
+        records.extend(page.records);
+    }
+}
+
+/// Returns the log time after which the cluster's version has names, if it has them. `version` is the final version.
+fn names_after(audit_trail: &[AuditRecord], version: u32) -> Option<u64> {
+    for record in audit_trail.iter().filter(|record| record.refused.is_empty()) {
+        let command = AdminCommand::decode(&record.command[..]).expect("the node has applied the command").command;
+        if matches!(command, Some(Command::RaiseVersion(raise)) if raise.version >= VERSION_WITH_NAMES) {
+            return Some(record.timestamp);
         }
     }
+    (version >= VERSION_WITH_NAMES).then_some(0)
 }
 
 /// Reads events and accounts as of one moment. An expiry may run between two reads, so events are read again until none

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
 use super::client_address;
-use crate::environment::{SimTransport, http2};
+use crate::environment::{SimTransport, http2, token_named};
 
 pub(super) type Stub = OperatorClient<Channel>;
 
@@ -30,8 +30,11 @@ pub(super) struct OperatorApi {
 
 /// Creates the stub of one node. It connects at its first call.
 pub(super) fn stub_of(node: usize) -> Stub {
-    let transport = Arc::new(SimTransport::default());
-    Stub::new(channel(transport, &client_address(node), &http2()).expect("the address is valid"))
+    stub_over(SimTransport::default(), node)
+}
+
+fn stub_over(transport: SimTransport, node: usize) -> Stub {
+    Stub::new(channel(Arc::new(transport), &client_address(node), &http2()).expect("the address is valid"))
 }
 
 /// Returns whether an error promises that nothing was done. After any other error, the outcome is unknown.
@@ -43,6 +46,12 @@ impl OperatorApi {
     pub(super) fn new(nodes: impl IntoIterator<Item = usize>, deadline: Duration, attempts_max: usize) -> Self {
         let stubs = nodes.into_iter().map(stub_of).collect();
         Self { stubs, failures_count: Cell::new(0), deadline, attempts_max }
+    }
+
+    /// Connects to one node as the caller `name`. Each call makes one attempt.
+    pub(super) fn named(name: &str, node: usize, deadline: Duration) -> Self {
+        let transport = SimTransport { token: Some(token_named(name)), ..SimTransport::default() };
+        Self { stubs: vec![stub_over(transport, node)], failures_count: Cell::new(0), deadline, attempts_max: 1 }
     }
 
     pub(super) fn with_deadline(&self, deadline: Duration) -> Self {

@@ -89,6 +89,8 @@ pub(super) fn leader_changes_max(kind: &str) -> u32 {
     match (kind, Impact::of(kind)) {
         // These faults stop nodes again and again.
         ("crash-loop" | "damage" | "rolling-restart" | "rolling-upgrade" | "torn-log", _) => 5,
+        // These faults slow all nodes equally, so no other node would be a better leader.
+        ("low-bandwidth" | "slow-syncs", _) => 0,
         (_, Impact::Harmless) => 0,
         (_, Impact::Complete) => 1,
         // The leader's first successor may be affected too.

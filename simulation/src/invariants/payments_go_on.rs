@@ -13,8 +13,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::impact::Impact;
+use super::{impact::Impact, suspensions_hold::is_suspended};
 use crate::{
+    actors::is_customer,
     auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
     injected_fault::{InjectedFault, NO_FAULT},
     plan::Network,
@@ -78,8 +79,9 @@ fn is_served_payment(call: &Call) -> bool {
     match &call.answer {
         Answer::Written { .. } => true,
         // A refusal for low disks needs a quorum too, and the auditor checks that it had a cause.
-        Answer::Unavailable(why) | Answer::Unknown(why) => limit_in(why) == Some(LOW_DISK_SPACE),
-        _ => false,
+        Answer::Unavailable(why) | Answer::Unknown(why) if limit_in(why) == Some(LOW_DISK_SPACE) => true,
+        // Only a suspension of all writes refuses the customers. The pause is then intended.
+        _ => is_customer(call.client) && is_suspended(&call.answer),
     }
 }
 

@@ -1,5 +1,8 @@
 //! Generates a random plan from a seed.
 //!
+//! Most seeds have a short plan with a few related faults (`generate/short.rs`). The other seeds have a long plan, with
+//! dozens of faults and most workloads together. This file draws the long plans.
+//!
 //! The random stream `plan` draws the basis: the cluster, its tuning, its clients, and faults by their weights. Each
 //! `add_…` step then draws from a stream of its own, so that a new step doesn't shift the draws of the others.
 //!
@@ -10,6 +13,7 @@ mod damage;
 mod liveness;
 mod read_replicas;
 mod sequences;
+mod short;
 
 use super::{
     Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
@@ -17,6 +21,9 @@ use super::{
     Tuning,
 };
 use crate::random::Rng;
+
+/// Each multiple of this seed has a long plan. The long plans then take about a third of the CPU time.
+const LONG_PLAN_EVERY: u64 = 8;
 
 /// The time for the cluster to recover from its last faults, for two nodes to catch up, and for a deposition.
 const GROWTH_MS: u64 = 3_500;
@@ -36,6 +43,11 @@ const STALE_LEADER_MS: u64 = 8_000;
 impl Plan {
     /// Returns the random plan of a seed.
     pub fn of_seed(seed: u64) -> Plan {
+        if seed.is_multiple_of(LONG_PLAN_EVERY) { Plan::long(seed) } else { Plan::short(seed) }
+    }
+
+    /// Draws a long plan, which has time for large logs, for repeated faults and for the timeouts of `continent`.
+    pub(super) fn long(seed: u64) -> Plan {
         let mut plan = Plan::draw_basis(seed);
         // The order matters, because a step looks at what the earlier steps have added.
         plan.keep_log_for_absent_voters();
@@ -217,6 +229,7 @@ impl Plan {
             self.callers_sharing = rng.range(4, 12) as u32;
         }
         self.repeats_chains = rng.percent(35);
+        self.administers = Rng::new(self.seed, "administers").percent(15);
         // An upgrade changes the rules for names, so most plans with an older binary use them.
         self.uses_names = rng.percent(if self.older == 0 { 20 } else { 70 });
         if Rng::new(self.seed, "uses vouchers").percent(35) {
@@ -514,15 +527,7 @@ fn draw_enabled_kinds(rng: &mut Rng) -> Vec<&'static Description> {
 
 /// Draws the name of one of these kinds, with a probability in proportion to its weight.
 fn draw_by_weight(kinds: &[&Description], rng: &mut Rng) -> &'static str {
-    let total: u64 = kinds.iter().map(|kind| kind.weight).sum();
-    let mut drawn = rng.below(total);
-    for kind in kinds {
-        if drawn < kind.weight {
-            return kind.name;
-        }
-        drawn -= kind.weight;
-    }
-    unreachable!("the drawn number is below the sum of the weights")
+    rng.pick_weighted(kinds, |kind| kind.weight).name
 }
 
 /// Draws two faults that are each in one seed of three. Only they widen a window that is otherwise too short to
@@ -756,7 +761,7 @@ mod tests {
     #[test]
     fn many_plans_finalize_while_exactly_one_node_is_old() {
         let mut count = 0;
-        for plan in (0..800).map(Plan::of_seed) {
+        for plan in (0..800).map(Plan::long) {
             let first = plan.faults.iter().find(|fault| fault.kind.is_about_versions());
             if plan.older.count_ones() == 1 && first.is_some_and(|fault| fault.kind == Kind::Finalize) {
                 plan.validate().unwrap();

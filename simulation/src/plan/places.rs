@@ -142,8 +142,8 @@ mod tests {
     }
 
     #[test]
-    fn about_a_quarter_of_the_seeds_span_a_continent() {
-        let count = (0..1_000).map(Plan::of_seed).filter(|plan| plan.network == Network::Continent).count();
+    fn about_a_quarter_of_the_long_plans_span_a_continent() {
+        let count = (0..1_000).map(Plan::long).filter(|plan| plan.network == Network::Continent).count();
         assert!((180..=330).contains(&count), "{count}");
     }
 }

@@ -257,7 +257,7 @@ fn keep_only_first(faults: &mut Vec<Fault>, is_limited: fn(&Kind) -> bool) {
 
 /// Returns when a fault takes its last step. Reverting a fault doesn't count, because the end of the load reverts all
 /// faults.
-fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
+pub(super) fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
     // A rolling fault gives each voter a turn of `for_ms`.
     let all_turns_ms = fault.for_ms * voters_count as u64;
     let last_turn_ms = all_turns_ms - fault.for_ms;

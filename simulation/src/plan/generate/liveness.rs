@@ -138,7 +138,7 @@ impl Plan {
     }
 
     /// Draws one of [`CONTINUOUS_FAULTS`]. Faults of single messages are drawn only if the plan has a relay anyway.
-    fn draw_continuous_fault(&self, node: Target, voters_count: usize, rng: &mut Rng) -> Kind {
+    pub(super) fn draw_continuous_fault(&self, node: Target, voters_count: usize, rng: &mut Rng) -> Kind {
         let needs_relay = |name: &str| KINDS.iter().any(|kind| kind.name == name && kind.needs_relay);
         let mut names = CONTINUOUS_FAULTS.to_vec();
         names.retain(|name| self.needs_relay() || !needs_relay(name));
