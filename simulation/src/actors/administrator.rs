@@ -1,7 +1,7 @@
 //! Two administrators, who send random replicated commands through random nodes during the load.
 //!
 //! The commands are drawn from all variants of `AdminCommand`. A new variant doesn't compile until
-//! [`Administrators::send`] either simulates it, or says why it doesn't.
+//! `Administrators::send` either simulates it, or says why it doesn't.
 //!
 //! Not here: the checks (`invariants/suspensions_hold.rs`), and changes of members (`member_changes.rs`).
 
