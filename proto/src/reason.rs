@@ -9,7 +9,8 @@
 //! | INVALID_ARGUMENT    | MALFORMED (with BadRequest)                            | no    | correct the request       |
 //! | RESOURCE_EXHAUSTED  | OVERLOADED (with RetryInfo)                            | no    | retry after the delay     |
 //! | UNAVAILABLE         | NO_LEADER, NO_QUORUM, NOT_LEADER, STALE, NOT_READY,    | no    | retry, here or at another |
-//! |                     | SHUTTING_DOWN, FENCED, READ_REPLICA, SUSPENDED         |       | node                      |
+//! |                     | SHUTTING_DOWN, FENCED, READ_REPLICA, SUSPENDED,        |       | node                      |
+//! |                     | STATE_DAMAGED                                          |       |                           |
 //! | DEADLINE_EXCEEDED   | NOT_PROPOSED                                           | no    | retry                     |
 //! | DEADLINE_EXCEEDED   | OUTCOME_UNKNOWN (with the ids)                         | maybe | retry with the same ids   |
 //! | UNAUTHENTICATED     | NO_IDENTITY, IDENTITY_EXPIRED, IDENTITY_REVOKED        | no    | use another certificate   |
@@ -88,6 +89,8 @@ reasons! {
     READ_REPLICA,
     /// An operator has suspended the cluster's writes, or the caller's identity.
     SUSPENDED,
+    /// A verification has found that this replica's state is damaged (for operators only).
+    STATE_DAMAGED,
 
     /// The deadline passed before the request was proposed.
     NOT_PROPOSED,

@@ -57,6 +57,23 @@ Exit codes:
   141  standard output was closed (broken pipe); the command's result is unknown
 ";
 
+/// The cause of a failure, for code that handles it differently from other failures of its [`Kind`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The call was never sent, because connecting timed out.
+    ConnectTimeout,
+    /// The node can't check the caller's token without a quorum.
+    TokenUnchecked,
+    /// The node belongs to another cluster than the one that the command is working with.
+    WrongCluster,
+    /// A verification has found that the node's state is damaged.
+    StateDamaged,
+    /// The node has purged the requested log entries, or its state is past the requested index.
+    IndexGone,
+    /// The node has replaced a snapshot whose download was interrupted.
+    SnapshotReplaced,
+}
+
 /// An error for a person: what failed, what to do next, and the exit code.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -65,6 +82,7 @@ pub struct Failure {
     pub message: String,
     /// What to do next.
     pub advice: Option<String>,
+    pub cause: Option<Cause>,
     /// Whether a node hasn't accepted the caller's credential at all, as after its expiry. A new token can cure that.
     pub is_unauthenticated: bool,
     /// Whether the cluster is unavailable because a handshake was refused, as with a wrong CA. A service retries, as
@@ -74,7 +92,8 @@ pub struct Failure {
 
 impl Failure {
     pub fn new(kind: Kind, message: impl Into<String>) -> Failure {
-        Failure { kind, message: message.into(), advice: None, is_unauthenticated: false, is_handshake_refused: false }
+        let message = message.into();
+        Failure { kind, message, advice: None, cause: None, is_unauthenticated: false, is_handshake_refused: false }
     }
 
     pub fn general(message: impl Into<String>) -> Failure {
@@ -93,6 +112,15 @@ impl Failure {
     pub fn advise(mut self, advice: impl Into<String>) -> Failure {
         self.advice = Some(advice.into());
         self
+    }
+
+    pub fn caused_by(mut self, cause: Cause) -> Failure {
+        self.cause = Some(cause);
+        self
+    }
+
+    pub fn is_caused_by(&self, cause: Cause) -> bool {
+        self.cause == Some(cause)
     }
 
     /// Prints message and advice to standard error; with `--output json`, as one line of JSON.

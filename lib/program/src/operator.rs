@@ -11,7 +11,7 @@ use jangbu_proto::{
     PEER_MESSAGE_BYTES_MAX,
     cluster::v1::{operator_client::OperatorClient, *},
     cluster_id::{self, ClusterId},
-    phrases, reason,
+    reason,
 };
 use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
 use tonic::{Code, ConnectError, Request, Status, Streaming};
@@ -19,7 +19,7 @@ use tonic_types::StatusExt as _;
 
 use crate::{
     credentials::{self, SharedTransport},
-    failure::{Failure, Kind},
+    failure::{Cause, Failure, Kind},
     interruption, text,
 };
 
@@ -96,8 +96,9 @@ impl Operator {
             && status.cluster_id[..] != expected.0
         {
             let its_id = text::hex(&status.cluster_id);
-            let message = format!("{} {}, {its_id}, not to {expected}", self.address, phrases::OF_ANOTHER_CLUSTER);
-            return Err(Failure::new(Kind::Conflict, message).advise("correct --endpoints or --cluster-id"));
+            let message = format!("{} belongs to another cluster, {its_id}, not to {expected}", self.address);
+            let failure = Failure::new(Kind::Conflict, message).caused_by(Cause::WrongCluster);
+            return Err(failure.advise("correct --endpoints or --cluster-id"));
         }
         Ok(status)
     }
@@ -162,12 +163,17 @@ impl Operator {
     }
 
     pub async fn verify(&self, log_index: u64) -> Result<VerifyReply, Failure> {
-        self.answer(self.client().verify(self.request(VerifyRequest { log_index, deep: false })).await)
+        self.run_verification(VerifyRequest { log_index, deep: false }).await
     }
 
     /// Makes the node read and check everything that it has stored.
     pub async fn verify_deep(&self) -> Result<VerifyReply, Failure> {
-        self.answer(self.client().verify(self.request(VerifyRequest { log_index: 0, deep: true })).await)
+        self.run_verification(VerifyRequest { log_index: 0, deep: true }).await
+    }
+
+    async fn run_verification(&self, request: VerifyRequest) -> Result<VerifyReply, Failure> {
+        let answer = self.client().verify(self.request(request)).await;
+        answer.map(tonic::Response::into_inner).map_err(|status| verification_failure(&self.address, &status))
     }
 
     pub async fn take_snapshot(&self) -> Result<TakeSnapshotReply, Failure> {
@@ -333,9 +339,21 @@ pub const USE_A_CERTIFICATE: &str = "use a certificate (--cert and --key), or st
 /// that the node doesn't know yet.
 pub fn status_failure(address: &str, status: &Status) -> Failure {
     match status.get_details_error_info().is_some_and(|info| info.reason == "NOT_READY") {
-        true => failure(address, status).advise(USE_A_CERTIFICATE),
+        true => failure(address, status).caused_by(Cause::TokenUnchecked).advise(USE_A_CERTIFICATE),
         false => failure(address, status),
     }
+}
+
+/// Converts an error of the call `Verify`, like [`failure`].
+fn verification_failure(address: &str, status: &Status) -> Failure {
+    let is_damaged = match reason::details(status).reason.as_str() {
+        reason::STATE_DAMAGED => true,
+        // A node of release a9a6b231 has no reason for damage, which must not pass for a mere absence.
+        reason::NOT_READY | reason::INTERNAL => status.message().contains("damaged state:"),
+        _ => false,
+    };
+    let failure = failure(address, status);
+    if is_damaged { failure.caused_by(Cause::StateDamaged) } else { failure }
 }
 
 /// Converts the error of a call that changes something, like [`failure`]. The outcome is unknown unless a node's
@@ -364,7 +382,7 @@ const CONNECT_TIMEOUT_ADVICE: &str = "check that the address is correct and the 
 
 /// Returns whether a call was never sent because connecting timed out.
 pub fn is_connect_timeout(failure: &Failure) -> bool {
-    failure.advice.as_deref() == Some(CONNECT_TIMEOUT_ADVICE)
+    failure.is_caused_by(Cause::ConnectTimeout)
 }
 
 fn timed_out_connecting(status: &Status) -> bool {
@@ -381,7 +399,13 @@ pub fn failure(address: &str, status: &Status) -> Failure {
     match (status.code(), reason.as_str()) {
         // The message says what to do.
         _ if HandshakeRefused::caused(status) => Failure::new(Kind::Denied, message),
-        _ if timed_out_connecting(status) => Failure::new(Kind::Unavailable, message).advise(CONNECT_TIMEOUT_ADVICE),
+        _ if timed_out_connecting(status) => {
+            Failure::new(Kind::Unavailable, message).caused_by(Cause::ConnectTimeout).advise(CONNECT_TIMEOUT_ADVICE)
+        }
+        (_, reason::GONE_BY) => Failure::new(Kind::Conflict, message).caused_by(Cause::IndexGone),
+        (Code::FailedPrecondition, reason::WRONG_CLUSTER) => {
+            Failure::new(Kind::Conflict, message).caused_by(Cause::WrongCluster)
+        }
         (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message).advise(CHECK_THE_OUTCOME),
         (_, reason::SUSPENDED) => Failure::new(Kind::Denied, message)
             .advise("another operator can resume it: jangbu resume identity IDENTITY"),
@@ -436,6 +460,21 @@ mod tests {
             assert_eq!(failure.kind, Kind::Unavailable);
             assert!(is_connect_timeout(&failure), "{status:?}");
         }
+    }
+
+    #[test]
+    fn a_reason_gives_the_cause_in_any_wording() {
+        let cause = |code, name| verification_failure("a", &reason::status(code, name, "reworded")).cause;
+        assert_eq!(cause(Code::FailedPrecondition, reason::GONE_BY), Some(Cause::IndexGone));
+        assert_eq!(cause(Code::FailedPrecondition, reason::WRONG_CLUSTER), Some(Cause::WrongCluster));
+        assert_eq!(cause(Code::Unavailable, reason::STATE_DAMAGED), Some(Cause::StateDamaged));
+        assert_eq!(cause(Code::Unavailable, reason::NOT_READY), None);
+    }
+
+    #[test]
+    fn damage_on_a_node_of_the_previous_release_is_recognized() {
+        let status = reason::status(Code::Unavailable, reason::NOT_READY, "damaged state: wrong checksum");
+        assert!(verification_failure("a", &status).is_caused_by(Cause::StateDamaged));
     }
 
     #[test]
