@@ -13,8 +13,9 @@
 //!
 //! ```text
 //!     nodes               asks all nodes, any node, or the leader for their status
-//!     health              the leader, the quorum margin and the problems that follow from the statuses
-//!     outages             failing writes, locked-out clients and lagging backups, from the same statuses
+//!     quorum              majorities, the confirmed leader and the quorum margin
+//!     problems            the only list of the cluster's problems, and which of them make it unhealthy
+//!     health              the report and the exit code of `jangbu cluster health`
 //!     http                requests to a node's port for metrics and health checks
 //!     sample              the status and the metrics of each node at one time
 //!     view                the rates and percentiles between two samples
@@ -31,9 +32,10 @@ pub mod health;
 pub mod http;
 pub mod local_cluster;
 pub mod nodes;
-pub mod outages;
 pub mod private_directory;
+pub mod problems;
 pub mod process;
+pub mod quorum;
 pub mod replicas;
 pub mod sample;
 pub mod testing;

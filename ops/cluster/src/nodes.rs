@@ -261,6 +261,9 @@ pub struct Node {
     /// The member that has this client address, if any status lists one. It identifies a node that doesn't respond.
     #[serde(skip)]
     pub member: Option<Member>,
+    /// Whether the node has responded, but belongs to another cluster than the other nodes.
+    #[serde(skip)]
+    pub is_of_another_cluster: bool,
 }
 
 /// A node's id and data centre, as the cluster's membership lists them.
@@ -277,6 +280,17 @@ impl From<&NodeInfo> for Member {
 }
 
 impl Node {
+    /// Returns a node that has returned this status.
+    pub fn responding(endpoint: String, reply: StatusReply) -> Node {
+        let status = Some(NodeStatus::from(reply));
+        Node { endpoint, status, error: None, refusal: None, member: None, is_of_another_cluster: false }
+    }
+
+    /// Returns a node that hasn't returned its status.
+    pub fn absent(endpoint: String, error: String) -> Node {
+        Node { endpoint, status: None, error: Some(error), refusal: None, member: None, is_of_another_cluster: false }
+    }
+
     /// Returns the node's id, or its address if the id isn't known.
     pub fn name(&self) -> String {
         match (&self.status, &self.member) {
@@ -284,11 +298,6 @@ impl Node {
             (None, Some(member)) => member.node_id.to_string(),
             (None, None) => self.endpoint.clone(),
         }
-    }
-
-    /// Returns whether the node has responded, but belongs to another cluster than the other nodes.
-    pub fn is_of_another_cluster(&self) -> bool {
-        self.error.as_ref().is_some_and(|error| error.contains(OF_ANOTHER_CLUSTER))
     }
 }
 
@@ -341,7 +350,11 @@ pub struct NodeStatus {
     /// Whether the node's disk has stalled, so that it can't acknowledge entries. `warnings` reports that too.
     #[serde(skip)]
     pub is_disk_stalled: bool,
+    /// The details of `problems`. A node of an earlier release sends only these.
     pub warnings: Vec<String>,
+    /// The faults that the node has found in itself.
+    #[serde(skip)]
+    pub problems: Vec<v1::Problem>,
     /// The time by which log time is ahead of the clocks, in milliseconds.
     pub log_time_ahead_ms: u64,
     /// Whether an operator has acknowledged that lead. It is `None` if no acknowledgement is needed or possible.
@@ -353,9 +366,11 @@ pub struct NodeStatus {
     /// The port for metrics and health checks, or 0 if they are disabled.
     pub metrics_port: u32,
     pub suspension: Suspension,
-    /// The outcomes that [`crate::outages`] evaluates for the whole cluster.
+    /// The outcomes that [`crate::problems`] evaluates for the whole cluster.
     #[serde(skip)]
     pub write_windows: Vec<v1::WriteWindow>,
+    #[serde(skip)]
+    pub write_seconds: Vec<v1::WriteWindow>,
     #[serde(skip)]
     pub lockouts: Vec<v1::Lockout>,
     #[serde(skip)]
@@ -509,12 +524,14 @@ impl From<StatusReply> for NodeStatus {
             state_damage: reply.state_damage,
             is_disk_stalled: reply.is_disk_stalled,
             warnings: reply.warnings,
+            problems: reply.problems,
             log_time_ahead_ms: reply.log_time_ahead_ms,
             is_log_time_acknowledged: reply.is_log_time_acknowledged,
             clock_jump_ms: reply.clock_jump_ms,
             metrics_port: reply.metrics_port,
             suspension: reply.suspension.unwrap_or_default().into(),
             write_windows: reply.write_windows,
+            write_seconds: reply.write_seconds,
             lockouts: reply.lockouts,
             expiring_client_certificates: reply.expiring_client_certificates,
             continuous_backups: reply.continuous_backups,

@@ -47,6 +47,13 @@ impl Sample {
         self.nodes.iter().find(|sample| sample.status().is_some_and(|status| status.node_id == node_id))
     }
 
+    /// Returns the time at which the newest backup was complete, in seconds since 1970, or 0 if there is no backup.
+    /// Returns `None` if no node's metrics can be read.
+    pub fn newest_backup_s(&self) -> Option<f64> {
+        let metrics = self.nodes.iter().filter_map(|sample| sample.metrics.as_ref());
+        metrics.filter_map(|metrics| metrics.value("jangbu_backup_newest_timestamp_seconds")).reduce(f64::max)
+    }
+
     /// Returns a copy of the nodes without their metrics.
     pub fn to_nodes(&self) -> Vec<Node> {
         self.nodes.iter().map(|sample| sample.node.clone()).collect()

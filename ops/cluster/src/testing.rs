@@ -32,12 +32,12 @@ pub fn one_of(voters: u64, id: u64, role: &str, digest: u8) -> Node {
         members: members.collect(),
         ..StatusReply::default()
     };
-    Node { endpoint: format!("127.0.0.1:{id}"), status: Some(reply.into()), error: None, refusal: None, member: None }
+    Node::responding(format!("127.0.0.1:{id}"), reply)
 }
 
 /// Returns a node that hasn't responded.
 pub fn gone(endpoint: &str) -> Node {
-    Node { endpoint: endpoint.into(), status: None, error: Some("refused".into()), refusal: None, member: None }
+    Node::absent(endpoint.into(), "refused".into())
 }
 
 /// Returns a sample of a leader with metrics, a follower without metrics, and a node that is down.
