@@ -38,8 +38,8 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt, future::BoxFuture};
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
-    DataDirectory, Fatal, Keys, LogStats, Raft, Store, StoreConfig, StoreError, StoreLoader, is_read_error,
-    type_config::StoredMembership,
+    Damage, DamageKind, DataDirectory, Fatal, Keys, LogStats, Raft, Remedy, Store, StoreConfig, StoreError,
+    StoreLoader, type_config::StoredMembership,
 };
 use jangbu_transport::Listener;
 use openraft::async_runtime::WatchReceiver;
@@ -137,7 +137,7 @@ enum Opened {
     /// A committed entry needs a damaged value, so the state must be repaired before the next attempt.
     NeedsRepair {
         setup: Setup,
-        damage: String,
+        damage: Damage,
     },
 }
 
@@ -159,8 +159,8 @@ impl Node {
         self.serve_and_reopen(stop).boxed()
     }
 
-    /// Opens the node. `blocking_damage` describes damage that must be repaired before the state can be used.
-    fn load(mut setup: Setup, mut blocking_damage: Option<String>) -> BoxFuture<'static, Result<Self, NodeError>> {
+    /// Opens the node. `blocking_damage` is damage that must be repaired before the state can be used.
+    fn load(mut setup: Setup, mut blocking_damage: Option<Damage>) -> BoxFuture<'static, Result<Self, NodeError>> {
         let attempts = async move {
             // This can repeat for days if no voter can supply a snapshot.
             loop {
@@ -177,7 +177,7 @@ impl Node {
     }
 
     /// Starts a node in the order that the head of this file shows.
-    async fn open(mut setup: Setup, blocking_damage: Option<String>) -> Result<Opened, NodeError> {
+    async fn open(mut setup: Setup, blocking_damage: Option<Damage>) -> Result<Opened, NodeError> {
         let config = setup.config.clone();
         let environment = setup.environment.clone();
         let tls = TlsIdentity::open(&config)?.map(Arc::new);
@@ -466,8 +466,8 @@ impl Node {
 }
 
 impl OpenStore {
-    /// Describes the corruption that has stopped the store, if that was the cause.
-    fn corruption(&self) -> Option<String> {
+    /// Returns the corruption that has stopped the store, if that was the cause.
+    fn corruption(&self) -> Option<Damage> {
         match &*self.fatal.cause()? {
             StoreError::Corrupt(damage) => Some(damage.clone()),
             _ => None,
@@ -486,11 +486,9 @@ impl OpenStore {
 }
 
 fn store_failed(cause: &StoreError) -> NodeError {
-    match cause {
-        // Recovery skips a damaged or unreadable log segment if the snapshot covers it, and otherwise refuses the log.
-        StoreError::Corrupt(_) | StoreError::Damaged { .. } => NodeError::MustReopen,
-        StoreError::Io { doing: "read", .. } if cause.is_read_error() => NodeError::MustReopen,
-        _ => NodeError::Fenced(cause.to_string()),
+    match cause.remedy() {
+        Remedy::Retry | Remedy::Repair => NodeError::MustReopen,
+        Remedy::Fence | Remedy::Exit => NodeError::Fenced(cause.to_string()),
     }
 }
 
@@ -500,7 +498,7 @@ async fn load_store(
     config: &NodeConfig,
     environment: &Environment,
     tls: Option<&TlsIdentity>,
-    blocking_damage: Option<String>,
+    blocking_damage: Option<Damage>,
     read_error_deadline: Instant,
 ) -> Result<Store, NodeError> {
     let loader = StoreLoader::open(store_config(config, environment), environment.store.clone()).await?;
@@ -511,15 +509,16 @@ async fn load_store(
         Some(damage) => Err(StoreError::Corrupt(damage)),
         None => loader.load().await,
     };
+    // Only the state is retried or repaired here. The log has just been recovered, so any other error is final.
     while let Err(StoreError::Corrupt(damage)) = loaded {
-        if is_read_error(&damage) && Instant::now() < read_error_deadline {
-            tracing::warn!(damage, "failed to read the state; will retry");
+        if damage.kind == DamageKind::ReadError && Instant::now() < read_error_deadline {
+            tracing::warn!(damage = damage.detail, "failed to read the state; will retry");
             sleep(repair::RETRY_PAUSE).await;
             loaded = loader.load().await;
             continue;
         }
         let (process, notices) = process_without_ports(config, environment, tls, &loader.directory);
-        repair::repair_before_start(&process, &loader.repair, damage).await?;
+        repair::repair_before_start(&process, &loader.repair, &damage).await?;
         loaded = loader.load().await;
         if loaded.is_err() {
             // The voters of a superseded cluster never come back, so the repair could wait forever.

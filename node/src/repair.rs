@@ -32,7 +32,7 @@ use std::{
 
 use futures_util::future::join_all;
 use jangbu_raft_store::{
-    DigestHistory, ReceiveError, Repair, StoreError, is_read_error, type_config::StoredMembership,
+    Damage, DamageKind, DigestHistory, ReceiveError, Repair, StoreError, type_config::StoredMembership,
 };
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
@@ -94,14 +94,14 @@ async fn repair_usable_state(process: &Process, group: &Group) -> Result<(), Nod
     let repairer = Repairer { process, files: &group.repair, log_readers, is_state_usable: true };
     let read_error_deadline = read_error_deadline(&process.config);
     loop {
-        let Some(reason) = group.state.damage().borrow().clone() else { return Ok(()) };
+        let Some(damage) = group.state.damage().borrow().clone() else { return Ok(()) };
         if clear_passed_read_error(group).await {
             return Ok(());
         }
-        let may_pass = is_read_error(&reason) && Instant::now() < read_error_deadline;
+        let may_pass = damage.kind == DamageKind::ReadError && Instant::now() < read_error_deadline;
         if !may_pass {
             checkpoint_if_file_is_missing(group).await;
-            if repairer.attempt(&reason, || View::of(group)).await? {
+            if repairer.attempt(&damage.detail, || View::of(group)).await? {
                 break;
             }
             // No payment depends on a read replica's copy.
@@ -138,8 +138,8 @@ async fn checkpoint_if_file_is_missing(group: &Group) {
 
 /// Clears the mark on the state if a read error has caused it, and the state is intact. Returns whether it did.
 async fn clear_passed_read_error(group: &Group) -> bool {
-    let has_read_error = group.state.damage().borrow().as_deref().is_some_and(is_read_error);
-    if !has_read_error || !group.state.is_intact().await {
+    let kind = group.state.damage().borrow().as_ref().map(|damage| damage.kind);
+    if kind != Some(DamageKind::ReadError) || !group.state.is_intact().await {
         return false;
     }
     tracing::warn!("a read error has passed, and the state is intact; check this node's disk");
@@ -167,10 +167,10 @@ fn shortened(config: &NodeConfig, wait: Duration) -> Duration {
 /// Tries to prepare the replacement of a state that can't be used. Fails if this node has no voter to ask.
 ///
 /// The caller loads the state again even if no voter has qualified, because the fault may have been a wrong read.
-pub async fn repair_before_start(process: &Process, files: &Repair, reason: String) -> Result<(), NodeError> {
+pub async fn repair_before_start(process: &Process, files: &Repair, damage: &Damage) -> Result<(), NodeError> {
     let repairer = Repairer { process, files, log_readers: &LogReaders::default(), is_state_usable: false };
     let view = View { membership: Arc::new(files.membership().await?), digests: files.saved_digests().await };
-    if !repairer.attempt(&reason, || view.clone()).await? {
+    if !repairer.attempt(&damage.detail, || view.clone()).await? {
         report_outdated_membership(process, &view).await;
     }
     Ok(())

@@ -30,11 +30,11 @@ pub fn add_checksum(family: Family, key: &[u8], mut payload: Vec<u8>) -> Vec<u8>
 /// Verifies a checksummed value and returns its payload.
 pub fn verify_checksum<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     let Some(payload_bytes) = value.len().checked_sub(TRAILER_BYTES) else {
-        return Err(StoreError::Corrupt(describe(family, key, "is too short to have a checksum")));
+        return Err(StoreError::corrupt(describe(family, key, "is too short to have a checksum")));
     };
     let (covered, checksum) = value.split_at(payload_bytes + 1);
     if xxh3_64_with_seed(covered, seed(family, key)).to_le_bytes() != checksum {
-        return Err(StoreError::Corrupt(describe(family, key, "doesn't match its checksum")));
+        return Err(StoreError::corrupt(describe(family, key, "doesn't match its checksum")));
     }
     if covered[payload_bytes] != FORMAT {
         return Err(corrupt(

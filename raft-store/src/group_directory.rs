@@ -6,7 +6,7 @@
 //! ```text
 //! group-0/CURRENT          the name of the active state directory, and a checksum: "state-3 8bca2f31"
 //! group-0/state-3/         the key-value engine's files
-//! group-0/state-3/DAMAGED  a description of damage that was found in this state
+//! group-0/state-3/DAMAGED  damage that was found in this state: "[permanent] " or "[read error] ", and a description
 //! group-0/snapshots/       complete snapshots in snap-<index>-<term>[.<n>]/, and an unfinished snapshot in building/
 //! group-0/incoming/        a snapshot that is being received
 //! group-0/repair/          a snapshot that is being fetched to repair the state
@@ -32,20 +32,24 @@ use std::{
 };
 
 use jangbu_raft_log::{
-    error::{REPLACE_ADVICE, StoreError},
+    error::{Damage, DamageKind, REPLACE_ADVICE, StoreError},
     vfs::{Vfs, create_dir_durable, read_file, replace_file},
 };
 use tokio::sync::watch;
 
 use crate::engine::{DAMAGE_MARKER, EngineFactory};
 
+/// The prefixes that give the kind of damage in a [`DAMAGE_MARKER`] file. Earlier versions treat them as text.
+const READ_ERROR_PREFIX: &str = "[read error] ";
+const PERMANENT_PREFIX: &str = "[permanent] ";
+
 #[derive(Clone)]
 pub struct GroupDirectory {
     pub vfs: Arc<dyn Vfs>,
     pub engines: Arc<dyn EngineFactory>,
     dir: PathBuf,
-    /// A description of the damage that was found in the state in use, if any.
-    pub(crate) damage: watch::Sender<Option<String>>,
+    /// The damage that was found in the state in use, if any.
+    pub(crate) damage: watch::Sender<Option<Damage>>,
 }
 
 impl GroupDirectory {
@@ -110,8 +114,13 @@ impl GroupDirectory {
     }
 
     /// Marks a state as damaged for later starts. A failure is only logged, because the damage will be found again.
-    pub(crate) fn write_damage(&self, number: u64, reason: &str) {
-        if let Err(error) = replace_file(&*self.vfs, &self.state(number).join(DAMAGE_MARKER), reason.as_bytes()) {
+    pub(crate) fn write_damage(&self, number: u64, damage: &Damage) {
+        let prefix = match damage.kind {
+            DamageKind::ReadError => READ_ERROR_PREFIX,
+            DamageKind::Permanent => PERMANENT_PREFIX,
+        };
+        let mark = format!("{prefix}{damage}");
+        if let Err(error) = replace_file(&*self.vfs, &self.state(number).join(DAMAGE_MARKER), mark.as_bytes()) {
             tracing::warn!(%error, "failed to mark the state as damaged");
         }
     }
@@ -120,9 +129,11 @@ impl GroupDirectory {
     pub(crate) fn load_damage(&self, number: u64) {
         let marker = self.state(number).join(DAMAGE_MARKER);
         if self.vfs.exists(&marker) {
-            let reason = read_file(&*self.vfs, &marker).unwrap_or_default();
-            let reason = format!("{} (detected during a previous run)", String::from_utf8_lossy(&reason));
-            self.damage.send_replace(Some(reason));
+            let bytes = read_file(&*self.vfs, &marker).unwrap_or_default();
+            let mark = String::from_utf8_lossy(&bytes);
+            let (kind, detail) = parse_damage_mark(&mark);
+            let detail = format!("{detail} (detected during a previous run)");
+            self.damage.send_replace(Some(Damage { kind, detail }));
         }
     }
 
@@ -253,4 +264,18 @@ impl GroupDirectory {
 fn name_with_checksum(number: u64) -> String {
     let name = format!("state-{number}");
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes()))
+}
+
+/// Splits the text of a [`DAMAGE_MARKER`] file into the kind of damage and its description.
+fn parse_damage_mark(mark: &str) -> (DamageKind, &str) {
+    if let Some(detail) = mark.strip_prefix(READ_ERROR_PREFIX) {
+        (DamageKind::ReadError, detail)
+    } else if let Some(detail) = mark.strip_prefix(PERMANENT_PREFIX) {
+        (DamageKind::Permanent, detail)
+    } else if mark.contains("is unreadable:") {
+        // Earlier versions stored no kind, and described every read error with these words.
+        (DamageKind::ReadError, mark)
+    } else {
+        (DamageKind::Permanent, mark)
+    }
 }

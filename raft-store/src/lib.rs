@@ -29,7 +29,6 @@ pub mod group_directory;
 pub mod inspect;
 pub mod journal;
 mod loader;
-mod read_error;
 pub mod reader;
 pub mod recover;
 pub mod refusals;
@@ -59,12 +58,11 @@ pub use engine::Scrubbed;
 pub use flushed_state::FilterUsage;
 pub use jangbu_control as control;
 pub use jangbu_raft_log::{
-    AppliedEntry, ChecksumKey, Command, DataDirectory, DirectoryStatus, Entry, Fatal, Identity, LeaderId, LogConfig,
-    LogId, LogScrub, LogSetup, LogStats, LogStore, RecentMean, StoreError, SyncHistogram, TypeConfig, Vote, blocking,
-    identity, log, log_id, manifest, panics, responder, runtime, type_config, vfs,
+    AppliedEntry, ChecksumKey, Command, Damage, DamageKind, DataDirectory, DirectoryStatus, Entry, Fatal, Identity,
+    LeaderId, LogConfig, LogId, LogScrub, LogSetup, LogStats, LogStore, RecentMean, Remedy, StoreError, SyncHistogram,
+    TypeConfig, Vote, blocking, identity, log, log_id, manifest, panics, responder, runtime, type_config, vfs,
 };
 pub use loader::{StoreLoader, UNFINISHED_RESTORE_FILE};
-pub use read_error::is_read_error;
 pub use reader::{AccountListFilter, MissingStart, Page, Read, ScrubPass, ScrubStep, StateReader, VerifyReport};
 pub use snapshot::{
     SnapshotData,

@@ -221,13 +221,13 @@ fn load_state(
     let number = snapshots.state_number();
     let dir = directory.state(number);
     if !directory.vfs.exists(&dir) {
-        return Err(StoreError::Corrupt(format!("the state directory is missing: {}", dir.display())));
+        return Err(StoreError::corrupt(format!("the state directory is missing: {}", dir.display())));
     }
 
     let read_only = Arc::new(FlushedState::open(directory.engines.open_read_only(&dir)?, Some(new_key))?);
     let applied_index = read_only.header.applied_index();
     if applied_index < index_min {
-        return Err(StoreError::Corrupt(format!(
+        return Err(StoreError::corrupt(format!(
             "{} ends at entry {applied_index}, but the log continues only after entry {index_min}",
             dir.display()
         )));
@@ -238,7 +238,7 @@ fn load_state(
 
     let writable = FlushedState::open(directory.engines.open(&dir)?, Some(new_key))?;
     if writable.header.applied_index() != applied_index {
-        return Err(StoreError::Corrupt(format!("two reads of {} end at different entries", dir.display())));
+        return Err(StoreError::corrupt(format!("two reads of {} end at different entries", dir.display())));
     }
     directory.load_damage(number);
     let (flusher, flushed) = Flusher::new(writable, id_filter_bytes)?;

@@ -42,7 +42,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
-    error::{Fatal, StoreError},
+    error::{Damage, Fatal, StoreError},
     type_config::LogId,
 };
 pub use scan::{EXAMINED_MAX, MissingStart};
@@ -273,21 +273,21 @@ impl StateReader {
         self.shared.read().digest_history()
     }
 
-    /// Returns a channel that describes the damage that was found in the state in use, or holds `None`.
-    pub fn damage(&self) -> watch::Receiver<Option<String>> {
+    /// Returns a channel that holds the damage that was found in the state in use, if any.
+    pub fn damage(&self) -> watch::Receiver<Option<Damage>> {
         self.snapshots.shared().directory.damage.subscribe()
     }
 
     /// Records that the state in use is damaged, also for later starts. Blocks on the disk.
-    pub async fn record_damage(&self, reason: String) {
+    pub async fn record_damage(&self, damage: Damage) {
         let this = self.clone();
-        let record = move || this.record_damage_of(this.snapshots.state_number(), &reason);
+        let record = move || this.record_damage_of(this.snapshots.state_number(), &damage);
         run_blocking(&*self.blocking, Lane::Read, record).await;
     }
 
-    fn record_damage_of(&self, state_number: u64, reason: &str) {
+    fn record_damage_of(&self, state_number: u64, damage: &Damage) {
         let engine = self.shared.read().flushed.engine.clone();
-        self.snapshots.record_damage(state_number, &*engine, reason);
+        self.snapshots.record_damage(state_number, &*engine, damage);
     }
 
     /// Clears the mark on the state if a read error has caused it. The caller must have checked [`Self::is_intact`].
@@ -463,8 +463,8 @@ impl StateReader {
         let state_number = self.snapshots.state_number();
         move || {
             work().map_err(|error| match &error {
-                StoreError::Corrupt(reason) => {
-                    this.record_damage_of(state_number, reason);
+                StoreError::Corrupt(damage) => {
+                    this.record_damage_of(state_number, damage);
                     error
                 }
                 _ => StoreError::Fenced(this.fatal.raise(error).to_string()),

@@ -39,7 +39,7 @@ use std::{
 use bytes::Bytes;
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
-    error::{Fatal, StoreError},
+    error::{Damage, DamageKind, Fatal, StoreError},
     identity::DataDirectory,
     manifest::{self, FileInfo, Manifest, hex},
     type_config::{SnapshotMeta, TypeConfig, encode_membership},
@@ -48,13 +48,7 @@ use jangbu_raft_log::{
 use openraft::storage::RaftSnapshotBuilder;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{
-    engine::Engine,
-    flush::Flushing,
-    group_directory::GroupDirectory,
-    read_error::{is_read_error, unreadable},
-    state_header::StateHeader,
-};
+use crate::{engine::Engine, flush::Flushing, group_directory::GroupDirectory, state_header::StateHeader};
 
 /// openraft's type for a snapshot with its place in the log.
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -226,13 +220,18 @@ impl Snapshots {
 
     /// Publishes damage to a state. Returns false if that state is no longer in use, or was known to be damaged.
     /// Wrong data replaces an earlier read error, so that the mark can no longer be cleared.
-    pub(crate) fn publish_damage(&self, state_number: u64, reason: &str) -> bool {
+    pub(crate) fn publish_damage(&self, state_number: u64, damage: &Damage) -> bool {
         let kept = self.kept();
-        let damage = &self.shared.directory.damage;
-        let is_worse = damage.borrow().as_deref().is_none_or(|known| is_read_error(known) && !is_read_error(reason));
+        let published = &self.shared.directory.damage;
+        let known_kind = published.borrow().as_ref().map(|known| known.kind);
+        let is_worse = match known_kind {
+            None => true,
+            Some(DamageKind::ReadError) => damage.kind == DamageKind::Permanent,
+            Some(DamageKind::Permanent) => false,
+        };
         let is_new = kept.state == state_number && is_worse;
         if is_new {
-            damage.send_replace(Some(reason.to_owned()));
+            published.send_replace(Some(damage.clone()));
         }
         is_new
     }
@@ -316,10 +315,10 @@ impl Snapshots {
 
         tracing::warn!(%error, "failed to build a snapshot; keeping the previous one");
         // The files may be intact on an unmounted volume.
-        if let StoreError::Corrupt(reason) = &error
+        if let StoreError::Corrupt(damage) = &error
             && !self.is_directory_lost()
         {
-            self.record_damage(state_number, engine, reason);
+            self.record_damage(state_number, engine, damage);
         }
         Ok(self.newest().unwrap_or_else(|| self.empty()))
     }
@@ -372,8 +371,8 @@ impl Snapshots {
         // The contents are verified after the checksums are computed, so that damage in between can't go unnoticed.
         match checkpoint.verify_tables(&new_names).or_else(|_| checkpoint.verify_tables(&new_names)) {
             // No better snapshot would be lost, and this one lets the node purge its log until it is repaired.
-            Err(StoreError::Corrupt(reason)) if self.newest_for_repair().is_none() => {
-                self.record_damage(state_number, engine, &reason);
+            Err(StoreError::Corrupt(damage)) if self.newest_for_repair().is_none() => {
+                self.record_damage(state_number, engine, &damage);
             }
             verified => verified?,
         }
@@ -426,7 +425,7 @@ impl Snapshots {
                     let file = directory.io("reading", &path, directory.vfs.open(&path, OpenMode::Write))?;
                     directory.io("syncing", &path, file.sync_data())?;
                     new_names.insert(name.clone());
-                    checksum(&*file).map_err(|error| unreadable(&path, error))?
+                    checksum(&*file).map_err(|error| StoreError::unreadable_file(&path, error))?
                 }
             };
             files.push(FileInfo { name, bytes, xxh3_128 });
@@ -528,7 +527,7 @@ pub(crate) fn is_intact(directory: &GroupDirectory, dir: &Path, info: &FileInfo)
     if matches().unwrap_or(false) {
         return Ok(true);
     }
-    matches().map_err(|error| unreadable(&path, error))
+    matches().map_err(|error| StoreError::unreadable_file(&path, error))
 }
 
 /// Returns whether a snapshot ends at or before `index_max`, or might do so if its manifest could be read.

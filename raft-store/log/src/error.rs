@@ -1,15 +1,19 @@
 //! Fatal storage errors ([`StoreError`]), and the latch that keeps the first such error ([`Fatal`]). These errors stop
 //! the replica, and are never returned to clients.
 //!
-//! Each error says what happened, where, and what the operator can do. The failed operation must not be retried: a
-//! replica that can't trust its disk stops, and recovers through a restart or a snapshot.
+//! Each error says what happened, where, and what the operator can do. [`StoreError::remedy`] says what the node does.
+//! The failed operation must not be retried in the open store: a replica that can't trust its disk stops, and recovers
+//! through a restart or a snapshot.
 //!
 //! Not here: requests that the accounting rules refuse (the statuses in `ledger`), and cluster failures (`NodeError` in
 //! `node`).
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use jangbu_proto::phrases::DAMAGED_STATE;
 use rustix::io::Errno;
 use tokio::sync::watch;
 
@@ -21,6 +25,10 @@ pub enum StoreError {
     #[error("{doing} {}: {source}", path.display())]
     Io { doing: &'static str, path: PathBuf, source: io::Error },
 
+    /// The operating system failed to read a file of the log. Unlike a failed write, this has changed nothing on disk.
+    #[error("read {}: {source}", path.display())]
+    LogRead { path: PathBuf, source: io::Error },
+
     /// Durable data is missing or not what was written.
     #[error(
         "damaged data in {} at byte {offset}: {reason}. This replica must not vote or serve requests with this data. \
@@ -30,21 +38,25 @@ pub enum StoreError {
     Damaged { path: PathBuf, offset: u64, reason: String, advice: &'static str },
 
     /// A file of the state is missing or unreadable, or doesn't match its checksums. A node repairs such a state.
-    #[error("{DAMAGED_STATE} {0}")]
-    Corrupt(String),
+    #[error("damaged state: {0}")]
+    Corrupt(Damage),
 
     /// The state's values match their checksums, but can't be decoded or contradict each other. The cause may be a bug
     /// that all replicas share, so a node doesn't repair such a state.
-    #[error("{DAMAGED_STATE} {0}. This replica must not serve requests. {REPLACE_ADVICE}")]
+    #[error("damaged state: {0}. This replica must not serve requests. {REPLACE_ADVICE}")]
     DamagedState(String),
 
     /// The state's engine returned an error.
     #[error("{doing} {}: {reason}", path.display())]
     Engine { doing: &'static str, path: PathBuf, reason: String },
 
-    /// The directory belongs to another node, cluster or version, or is in use.
+    /// The directory belongs to another node, cluster or version, or its contents don't allow the operation.
     #[error("{}: {reason}", path.display())]
     Refused { path: PathBuf, reason: String },
+
+    /// Another process has locked the data directory.
+    #[error("{}: another process has this data directory open", path.display())]
+    DirectoryInUse { path: PathBuf },
 
     /// The cluster was raised to a version that this binary doesn't know: the state, an entry or a snapshot is of that
     /// version.
@@ -59,14 +71,92 @@ pub enum StoreError {
     Fenced(String),
 }
 
+/// What a node does after a [`StoreError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// The node opens its store again, because the fault may have passed, or may be in data that isn't needed.
+    Retry,
+    /// The node replaces its state with a snapshot.
+    Repair,
+    /// The node stops, because its data can't be trusted and it can't repair that data.
+    Fence,
+    /// The node stops. Its data may be intact, so it can be started again once the cause is fixed.
+    Exit,
+}
+
+/// Damage to the files of a state or of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    pub kind: DamageKind,
+    /// A description for the operator.
+    pub detail: String,
+}
+
+/// Whether [`Damage`] can pass by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageKind {
+    /// The disk has failed to read a file. The data may still be intact.
+    ReadError,
+    /// Data is wrong or missing.
+    Permanent,
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.detail)
+    }
+}
+
 /// The advice to an operator whose node has damaged data.
 pub const REPLACE_ADVICE: &str = "Keep the directory for analysis, and replace this node with one that has a new \
     node_id and an empty data_dir (jangbu node replace); the other replicas have its data. If they have been lost too, \
     restore a backup.";
 
 impl StoreError {
+    /// Returns what a node does after this error.
+    pub fn remedy(&self) -> Remedy {
+        match self {
+            // Shared storage can fail for seconds without losing data. If the error lasts, the state is repaired.
+            Self::Corrupt(Damage { kind: DamageKind::ReadError, .. }) => Remedy::Retry,
+            // A snapshot and the log can rebuild the state.
+            Self::Corrupt(Damage { kind: DamageKind::Permanent, .. }) => Remedy::Repair,
+            // Recovery skips a damaged log segment if the snapshot covers it, and otherwise refuses the log.
+            Self::Damaged { .. } => Remedy::Retry,
+            // Recovery treats an unreadable segment like a damaged one.
+            Self::LogRead { .. } if self.is_read_error() => Remedy::Retry,
+            // Recovery can't fix a lack of memory or permissions.
+            Self::LogRead { .. } => Remedy::Exit,
+            // After a failed write or sync, the disk's contents are unknown.
+            Self::Io { .. } | Self::Engine { .. } => Remedy::Exit,
+            // All replicas may share the bug that has caused it, so another replica's copy may be no better.
+            Self::DamagedState(_) => Remedy::Fence,
+            // The replica is already known to be untrustworthy.
+            Self::Fenced(_) => Remedy::Fence,
+            // Only the operator can choose the right directory, or stop the other process.
+            Self::Refused { .. } | Self::DirectoryInUse { .. } => Remedy::Exit,
+            // Only a newer binary can read the data.
+            Self::TooNew { .. } => Remedy::Exit,
+        }
+    }
+
     pub fn io(doing: &'static str, path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::Io { doing, path: path.into(), source }
+    }
+
+    pub(crate) fn log_read(path: &Path, source: io::Error) -> Self {
+        Self::LogRead { path: path.to_owned(), source }
+    }
+
+    /// Returns the error for wrong or missing data in a state or a snapshot.
+    pub fn corrupt(detail: String) -> Self {
+        Self::Corrupt(Damage { kind: DamageKind::Permanent, detail })
+    }
+
+    /// Returns the error for a file of a state or of a snapshot that the disk has failed to read.
+    pub fn unreadable_file(path: &Path, error: impl fmt::Display) -> Self {
+        // After a rollback, an earlier version recognizes a stored read error by the words "is unreadable:".
+        let detail = format!("{} is unreadable: {error}", path.display());
+        Self::Corrupt(Damage { kind: DamageKind::ReadError, detail })
     }
 
     /// Returns the error for an entry that has a right checksum but can't be decoded. Such an entry was proposed by a
@@ -81,15 +171,20 @@ impl StoreError {
     pub fn is_lost_data(&self) -> bool {
         match self {
             Self::Corrupt(_) | Self::Damaged { .. } => true,
-            Self::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
-            _ => false,
+            Self::Io { source, .. } | Self::LogRead { source, .. } => source.kind() == io::ErrorKind::NotFound,
+            Self::DamagedState(_)
+            | Self::Engine { .. }
+            | Self::Refused { .. }
+            | Self::DirectoryInUse { .. }
+            | Self::TooNew { .. }
+            | Self::Fenced(_) => false,
         }
     }
 
     /// Returns whether a read has failed because of the disk, as opposed to a lack of memory or permissions. Only
     /// meaningful for the error of a read.
     pub fn is_read_error(&self) -> bool {
-        let Self::Io { source, .. } = self else { return false };
+        let (Self::Io { source, .. } | Self::LogRead { source, .. }) = self else { return false };
         match Errno::from_io_error(source) {
             // File systems report a bad medium or a wrong checksum with any of these codes.
             Some(code) => [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::UCLEAN].contains(&code),
@@ -159,6 +254,30 @@ impl Fatal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_error_has_its_remedy() {
+        let path = Path::new("file");
+        let table = [
+            (StoreError::unreadable_file(path, "Input/output error"), Remedy::Retry),
+            (StoreError::damaged(path, 0, "wrong checksum"), Remedy::Retry),
+            (StoreError::log_read(path, Errno::IO.into()), Remedy::Retry),
+            (StoreError::corrupt("wrong checksum".into()), Remedy::Repair),
+            // The kind decides, whatever the detail says.
+            (StoreError::corrupt("/is unreadable:/file is missing".into()), Remedy::Repair),
+            (StoreError::DamagedState("unbalanced".into()), Remedy::Fence),
+            (StoreError::Fenced("diverged".into()), Remedy::Fence),
+            (StoreError::log_read(path, Errno::NOMEM.into()), Remedy::Exit),
+            (StoreError::io("sync", path, Errno::IO.into()), Remedy::Exit),
+            (StoreError::Engine { doing: "flushing", path: path.into(), reason: "no space".into() }, Remedy::Exit),
+            (StoreError::Refused { path: path.into(), reason: "another node's".into() }, Remedy::Exit),
+            (StoreError::DirectoryInUse { path: path.into() }, Remedy::Exit),
+            (StoreError::TooNew { version: 3, version_max: 2 }, Remedy::Exit),
+        ];
+        for (error, remedy) in table {
+            assert_eq!(error.remedy(), remedy, "{error}");
+        }
+    }
 
     #[tokio::test]
     async fn the_first_cause_is_kept_and_every_clone_sees_it() {

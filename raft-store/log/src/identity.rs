@@ -40,7 +40,6 @@ use std::{
 };
 
 use bytes::{Buf, BufMut};
-use jangbu_proto::phrases;
 pub(crate) use open_file::OpenIdentity;
 pub use side_files::SideFile;
 
@@ -117,7 +116,7 @@ impl DataDirectory {
     pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, node_id: u64) -> Result<Self, StoreError> {
         create_dir_durable(&*vfs, dir).map_err(|error| StoreError::io("create the data directory", dir, error))?;
         let lock = vfs.lock(&dir.join("lock")).map_err(|error| match error.kind() {
-            std::io::ErrorKind::WouldBlock => refused(dir, phrases::DIRECTORY_IN_USE),
+            std::io::ErrorKind::WouldBlock => StoreError::DirectoryInUse { path: dir.to_owned() },
             _ => StoreError::io("lock the data directory", dir, error),
         })?;
 

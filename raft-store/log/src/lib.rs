@@ -32,7 +32,7 @@ mod recent_mean;
 pub mod testing;
 pub mod vfs;
 
-pub use error::{Fatal, StoreError};
+pub use error::{Damage, DamageKind, Fatal, Remedy, StoreError};
 pub use identity::{DataDirectory, DirectoryStatus, Identity};
 pub use log::{ChecksumKey, LogConfig, LogScrub, LogSetup, LogStats, SyncHistogram};
 pub use log_store::LogStore;

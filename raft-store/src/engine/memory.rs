@@ -123,7 +123,7 @@ impl EngineFactory for MemoryEngines {
             began_as_checkpoint: has_checkpoint,
         });
         if state.began_as_checkpoint && !has_checkpoint {
-            return Err(StoreError::Corrupt(format!("{} is missing", dir.join(MANIFEST_FILE).display())));
+            return Err(StoreError::corrupt(format!("{} is missing", dir.join(MANIFEST_FILE).display())));
         }
         Ok(self.engine_over(state.rows.clone()))
     }
@@ -366,7 +366,7 @@ fn read_image(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Image>, StoreError> {
     let path = dir.join(String::from_utf8_lossy(&name).as_ref());
     match decode_image(&read(&path)?) {
         Some(image) => Ok(Some(image)),
-        None => Err(StoreError::Corrupt(format!("{} doesn't match its checksum", path.display()))),
+        None => Err(StoreError::corrupt(format!("{} doesn't match its checksum", path.display()))),
     }
 }
 

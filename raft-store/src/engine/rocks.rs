@@ -29,7 +29,7 @@ use super::{
     Change, DAMAGE_MARKER, Engine, EngineFactory, Row, RowRef, Rows, SCAN_AHEAD_BYTES, Staged, Usage, Visit,
     WriteBatch, deleted_files,
 };
-use crate::{codec::verify_checksum, read_error::unreadable, schema::Family, snapshot::is_immutable};
+use crate::{codec::verify_checksum, schema::Family, snapshot::is_immutable};
 
 /// The size of a memtable. It is far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never
 /// flushes by itself.
@@ -366,7 +366,7 @@ fn failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError 
     let is_read_error = says("Input/output error") && (says("While pread") || says("While reading file"));
     let is_directory_away = says("No such file or directory") && says("While open a file for appending");
     if is_read_error || is_directory_away {
-        return unreadable(dir, error);
+        return StoreError::unreadable_file(dir, error);
     }
     if error.kind() == ErrorKind::Corruption || says("No such file or directory") {
         return corrupt(doing, dir, &error);
@@ -377,7 +377,7 @@ fn failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError 
 /// Converts the error of a read, for which `EIO` means an unreadable sector. RocksDB reports only the error's text.
 fn read_failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreError {
     if error.as_ref().contains("Input/output error") {
-        return unreadable(dir, error);
+        return StoreError::unreadable_file(dir, error);
     }
     // A table with a damaged footer can look like one of an unknown format.
     if error.kind() == ErrorKind::NotSupported {
@@ -387,7 +387,7 @@ fn read_failed(doing: &'static str, dir: &Path, error: rocksdb::Error) -> StoreE
 }
 
 fn corrupt(doing: &str, dir: &Path, error: &rocksdb::Error) -> StoreError {
-    StoreError::Corrupt(format!("{doing} {}: {error}", dir.display()))
+    StoreError::corrupt(format!("{doing} {}: {error}", dir.display()))
 }
 
 impl Engine for RocksEngine {
@@ -508,7 +508,7 @@ impl Engine for RocksEngine {
         let still_needed = self.needed_files()?;
         missing.retain(|path| still_needed.contains(path) && !copy_back_table(path));
         match missing.first() {
-            Some(path) => Err(StoreError::Corrupt(format!("{} is missing", path.display()))),
+            Some(path) => Err(StoreError::corrupt(format!("{} is missing", path.display()))),
             None => Ok(()),
         }
     }

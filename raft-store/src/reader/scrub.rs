@@ -84,8 +84,8 @@ impl ScrubPass {
         let work = move || {
             let state_number = reader.snapshots.state_number();
             let result = verify(&reader, &part).or_else(|_| verify(&reader, &part));
-            if let Err(StoreError::Corrupt(reason)) = &result {
-                reader.record_damage_of(state_number, reason);
+            if let Err(StoreError::Corrupt(damage)) = &result {
+                reader.record_damage_of(state_number, damage);
             }
             result
         };
@@ -117,7 +117,7 @@ impl StateReader {
             engine.check_files()
         };
         match self.snapshots.on_lane(check).await {
-            Err(StoreError::Corrupt(description)) => Some(description),
+            Err(StoreError::Corrupt(damage)) => Some(damage.detail),
             // The log notices a lost directory itself, and other errors may be transient.
             Ok(()) | Err(_) => None,
         }
@@ -234,7 +234,7 @@ fn verify_snapshot_file(reader: &StateReader, name: &str) -> Result<ScrubStep, S
 
     let table = state_dir.join(name);
     if is_immutable(name) && !is_intact(directory, &state_dir, file)? && directory.vfs.exists(&table) {
-        return Err(StoreError::Corrupt(format!("{} doesn't match its checksum", table.display())));
+        return Err(StoreError::corrupt(format!("{} doesn't match its checksum", table.display())));
     }
     Ok(ScrubStep { bytes: file.bytes, damaged_snapshot_file: Some(name.to_owned()), rest: None })
 }

@@ -27,7 +27,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use jangbu_raft_log::{
-    LogId, LogStore, StoreError, Vote,
+    LogId, LogStore, Remedy, StoreError, Vote,
     blocking::{Lane, run_blocking},
     manifest::{self, Manifest},
     panics::poisoned,
@@ -42,7 +42,7 @@ use super::{
     is_intact, newest_stored, read_manifest,
     receive::{Incoming, ReceiveError},
 };
-use crate::{group_directory::GroupDirectory, read_error::is_read_error, state::DigestHistory};
+use crate::{group_directory::GroupDirectory, state::DigestHistory};
 
 /// The files of a group's repairs. Clones share everything. The async methods block on the disk.
 #[derive(Clone)]
@@ -161,7 +161,7 @@ impl Repair {
             let snapshot = own_snapshot(snapshots)?.filter(|snapshot| snapshot.index() >= index_min);
             let snapshot = snapshot.ok_or_else(|| unusable("no snapshot is contiguous with the log".into()))?;
             let verified = verify(directory, &snapshot);
-            if matches!(&verified, Err(StoreError::Corrupt(reason)) if !is_read_error(reason)) {
+            if verified.as_ref().is_err_and(|error| error.remedy() == Remedy::Repair) {
                 snapshot.set_useless_for_repair();
             }
             verified?;
@@ -288,7 +288,7 @@ fn verify(directory: &GroupDirectory, snapshot: &SnapshotData) -> Result<(), Sto
     for file in &snapshot.description().files {
         if !is_intact(directory, snapshot.dir(), file)? {
             let path = snapshot.dir().join(&file.name);
-            return Err(StoreError::Corrupt(format!("{} doesn't match its checksum", path.display())));
+            return Err(StoreError::corrupt(format!("{} doesn't match its checksum", path.display())));
         }
     }
     install::try_open(directory, snapshot.dir(), snapshot.description())

@@ -7,7 +7,7 @@ use std::{
 
 use jangbu_ledger::{ChangeEventsFilter, TransferId};
 use jangbu_raft_store::{
-    ScrubPass, StoreError,
+    Damage, DamageKind, ScrubPass, StoreError,
     engine::{DAMAGE_MARKER, WriteBatch, rocks::RocksEngines},
     manifest,
     schema::{Family, HASH_KEY},
@@ -204,7 +204,7 @@ fn a_snapshot_finds_damage_in_any_new_table_and_keeps_the_previous_snapshot() {
         let previous = replica.snapshot().meta.last_log_id;
         let state = replica.dir.path().join("group-0/state-0");
         // This mark pauses the merges of runs, which could read the damaged table.
-        now(replica.store().reader.record_damage(READ_ERROR.into()));
+        now(replica.store().reader.record_damage(read_error()));
         let old_tables = files(&state, ".sst");
         for entry in 0..6u128 {
             let transfers: Vec<_> = (0..50).map(|n| transfer(10_000 + entry * 50 + n, 1, 2, 1)).collect();
@@ -233,7 +233,51 @@ fn a_snapshot_finds_damage_in_any_new_table_and_keeps_the_previous_snapshot() {
     }
 }
 
-const READ_ERROR: &str = "000012.sst is unreadable: Input/output error";
+fn read_error() -> Damage {
+    Damage { kind: DamageKind::ReadError, detail: "000012.sst is unreadable: Input/output error".into() }
+}
+
+/// Restarts the replica, and returns the damage that it has loaded from its mark.
+fn damage_after_restart(replica: &mut Replica) -> Option<Damage> {
+    replica.store = None;
+    replica.store = Some(replica.try_open().unwrap());
+    let damage = replica.store().reader.damage();
+    damage.borrow().clone()
+}
+
+#[test]
+fn a_mark_keeps_its_kind_across_a_restart_whatever_its_detail_says() {
+    let table = [
+        (DamageKind::ReadError, "timed out", "[read error] timed out"),
+        (DamageKind::Permanent, "/is unreadable:/1.sst is missing", "[permanent] /is unreadable:/1.sst is missing"),
+    ];
+    for (kind, detail, mark) in table {
+        let mut replica = Replica::new(Kind::Rocks, tiny());
+        now(replica.store().reader.record_damage(Damage { kind, detail: detail.into() }));
+        let marker = replica.dir.path().join("group-0/state-0/DAMAGED");
+        assert_eq!(std::fs::read_to_string(marker).unwrap(), mark);
+
+        let detail = format!("{detail} (detected during a previous run)");
+        assert_eq!(damage_after_restart(&mut replica), Some(Damage { kind, detail }));
+    }
+}
+
+#[test]
+fn a_plain_text_mark_of_an_earlier_version_or_an_operator_is_loaded() {
+    let table = [
+        ("000012.sst is unreadable: Input/output error", DamageKind::ReadError),
+        ("000012.sst doesn't match its checksum", DamageKind::Permanent),
+        ("marked by the operator\n", DamageKind::Permanent),
+        ("", DamageKind::Permanent),
+    ];
+    for (mark, kind) in table {
+        let mut replica = Replica::new(Kind::Rocks, tiny());
+        std::fs::write(replica.dir.path().join("group-0/state-0/DAMAGED"), mark).unwrap();
+
+        let detail = format!("{mark} (detected during a previous run)");
+        assert_eq!(damage_after_restart(&mut replica), Some(Damage { kind, detail }));
+    }
+}
 
 #[test]
 fn only_the_mark_of_a_read_error_can_be_cleared() {
@@ -241,13 +285,14 @@ fn only_the_mark_of_a_read_error_can_be_cleared() {
         let mut replica = filled(kind);
         let marker = replica.dir.path().join("group-0/state-0").join(DAMAGE_MARKER);
         let reader = &replica.store().reader;
-        now(reader.record_damage(READ_ERROR.into()));
+        now(reader.record_damage(read_error()));
         assert!(marker.exists() && now(reader.is_intact()));
         now(reader.clear_read_error());
         assert!(reader.damage().borrow().is_none() && !marker.exists());
 
-        now(reader.record_damage("000012.sst doesn't match its checksum".into()));
-        now(reader.record_damage(READ_ERROR.into()));
+        let detail = "000012.sst doesn't match its checksum".to_owned();
+        now(reader.record_damage(Damage { kind: DamageKind::Permanent, detail }));
+        now(reader.record_damage(read_error()));
         now(reader.clear_read_error());
         assert!(reader.damage().borrow().is_some() && marker.exists());
     }

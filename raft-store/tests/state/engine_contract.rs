@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use jangbu_raft_store::{
+    Damage, DamageKind, StoreError,
     engine::{Engine, EngineFactory, Staged, WriteBatch},
     schema::Family,
 };
@@ -191,6 +192,8 @@ fn a_flush_that_misses_its_directory_fails_like_a_read_error_that_may_pass() {
     let engine = engines(Kind::Rocks).create(&state).unwrap();
     put(&*engine, Family::Rows, b"a", b"1");
     std::fs::rename(&state, dir.path().join("away")).unwrap();
-    let error = engine.flush().unwrap_err().to_string();
-    assert!(jangbu_raft_store::is_read_error(&error), "{error}");
+    let error = engine.flush().unwrap_err();
+    assert!(matches!(error, StoreError::Corrupt(Damage { kind: DamageKind::ReadError, .. })), "{error}");
+    // After a rollback, an earlier version recognizes the mark by these words.
+    assert!(error.to_string().contains("is unreadable:"), "{error}");
 }

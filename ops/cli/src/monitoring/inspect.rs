@@ -18,7 +18,6 @@ use jangbu_program::{
     output::{self, Output},
     text,
 };
-use jangbu_proto::phrases;
 use jangbu_raft_store::{
     Identity, LogId, StoreError, Vote,
     inspect::{EntryView, Inspector, LogView, PayloadView, SnapshotView, StateView},
@@ -94,10 +93,8 @@ impl Command {
 
 pub fn open(directory: &DataDir) -> Result<Inspector, Failure> {
     Inspector::open(&directory.dir).map_err(|error| match &error {
-        StoreError::Refused { reason, .. } if reason == phrases::DIRECTORY_IN_USE => {
-            Failure::new(Kind::Conflict, error.to_string())
-                .advise("a node is using this directory: query the node (jangbu cluster status), or stop it first")
-        }
+        StoreError::DirectoryInUse { .. } => Failure::new(Kind::Conflict, error.to_string())
+            .advise("a node is using this directory: query the node (jangbu cluster status), or stop it first"),
         StoreError::Refused { .. } => {
             Failure::usage(error.to_string()).advise("specify the data_dir from the node's configuration")
         }

@@ -185,8 +185,10 @@ fn text_of(converted: &Converted) -> String {
 fn failed(error: RestoreError) -> Failure {
     const USE_ANOTHER_SOURCE: &str = "convert the directories of the other nodes, or restore a backup";
     match &error {
-        RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string())
-            .advise("specify the data_dir of each stopped old node, and omit any that can't be used"),
+        RestoreError::Store(StoreError::Refused { .. } | StoreError::DirectoryInUse { .. }) => {
+            Failure::new(Kind::Conflict, error.to_string())
+                .advise("specify the data_dir of each stopped old node, and omit any that can't be used")
+        }
         RestoreError::Malformed(malformed) if malformed.field == "entry" => {
             Failure::new(Kind::Conflict, error.to_string()).advise(FLUSH_ADVICE)
         }

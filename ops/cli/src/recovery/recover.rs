@@ -408,10 +408,11 @@ fn conflict(why: impl Into<String>, advice: impl Into<String>) -> Failure {
 /// Converts an error of the survivor's directory to a failure with advice.
 fn store_failure(error: RestoreError) -> Failure {
     match &error {
-        RestoreError::Store(StoreError::Refused { .. }) => {
+        RestoreError::Store(StoreError::Refused { .. } | StoreError::DirectoryInUse { .. }) => {
             conflict(error.to_string(), format!("if that can't be fixed, {USE_ANOTHER_SOURCE}"))
         }
-        RestoreError::Store(StoreError::Io { .. } | StoreError::Fenced(_)) | RestoreError::Io(_) => {
+        RestoreError::Store(StoreError::Io { .. } | StoreError::LogRead { .. } | StoreError::Fenced(_))
+        | RestoreError::Io(_) => {
             Failure::general(error.to_string()).advise("check the disk, and then run the same command again")
         }
         _ => Failure::new(Kind::Unhealthy, error.to_string()).advise(USE_ANOTHER_SOURCE),

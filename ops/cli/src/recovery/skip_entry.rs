@@ -262,7 +262,9 @@ fn lacks_entry(code: &str, examined: &ReplayReport) -> bool {
 
 fn failure(error: RestoreError) -> Failure {
     match error {
-        RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string()),
+        RestoreError::Store(StoreError::Refused { .. } | StoreError::DirectoryInUse { .. }) => {
+            Failure::new(Kind::Conflict, error.to_string())
+        }
         error => Failure::new(Kind::Unhealthy, error.to_string()),
     }
 }

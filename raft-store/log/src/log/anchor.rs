@@ -88,7 +88,7 @@ impl Anchor {
             // A single failure may be transient.
             match read().or_else(|_| read()) {
                 Ok(count) => valid_slots.extend(Self::parse(&page[..count])),
-                Err(error) => read_error = Some(StoreError::io("read", &path, error)),
+                Err(error) => read_error = Some(StoreError::log_read(&path, error)),
             }
         }
         if let Some(error) = read_error {

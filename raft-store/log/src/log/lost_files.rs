@@ -114,7 +114,7 @@ impl Log {
     /// Fails while a file of the state is reported as lost.
     fn check_state_files(&self) -> Result<(), StoreError> {
         match self.memory().lost_files.of_state.clone() {
-            Some(description) => Err(StoreError::Corrupt(description)),
+            Some(description) => Err(StoreError::corrupt(description)),
             None => Ok(()),
         }
     }

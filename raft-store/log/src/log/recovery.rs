@@ -491,7 +491,7 @@ impl Directory<'_> {
             }
             Ok(true)
         };
-        read().map_err(|error| StoreError::io("read", &file.path, error))
+        read().map_err(|error| StoreError::log_read(&file.path, error))
     }
 
     /// Verifies and replays the segments in order, to find the end of the log and what lies behind it. Changes nothing
@@ -650,7 +650,7 @@ impl Directory<'_> {
         let path = segment::segment_path(self.dir, sequence);
         let mut bytes = vec![0; record_bytes(SegmentHeader::BYTES) as usize];
         let read = self.vfs.open(&path, OpenMode::Read).and_then(|file| file.read_at(&mut bytes, 0));
-        read.map_err(|error| StoreError::io("read", &path, error))?;
+        read.map_err(|error| StoreError::log_read(&path, error))?;
 
         let key = SegmentHeader::claimed_key(&bytes);
         let head = claimed_position(&bytes)
@@ -671,7 +671,7 @@ impl Directory<'_> {
             bytes.resize(file.len()? as usize, 0);
             file.read_at(&mut bytes, 0)
         };
-        let count = read().map_err(|error| StoreError::io("read", &file.path, error))?;
+        let count = read().map_err(|error| StoreError::log_read(&file.path, error))?;
         bytes.truncate(count);
         Ok(Image { file, bytes })
     }

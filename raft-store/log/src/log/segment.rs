@@ -81,7 +81,7 @@ impl Segment {
     pub(super) fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<usize, StoreError> {
         self.file.read_at(bytes, offset).map_err(|error| {
             self.has_failed_read.store(true, Ordering::Relaxed);
-            StoreError::io("read", &self.path, error)
+            StoreError::log_read(&self.path, error)
         })
     }
 

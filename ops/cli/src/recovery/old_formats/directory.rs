@@ -10,7 +10,6 @@ use std::{
     sync::Arc,
 };
 
-use jangbu_proto::phrases::DIRECTORY_IN_USE;
 use jangbu_raft_store::{
     ChecksumKey, Entry, StoreError, UNFINISHED_RESTORE_FILE,
     engine::rocks::RocksEngines,
@@ -72,7 +71,7 @@ impl OldDirectory {
         let refuse = |reason: &str| StoreError::Refused { path: path.to_owned(), reason: reason.to_owned() };
         let lock_path = path.join("lock");
         let lock = File::open(&lock_path).map_err(|error| StoreError::io("open", &lock_path, error))?;
-        lock.try_lock().map_err(|_| refuse(DIRECTORY_IN_USE))?;
+        lock.try_lock().map_err(|_| StoreError::DirectoryInUse { path: path.to_owned() })?;
 
         let identity_path = path.join("identity");
         let identity = fs::read(&identity_path).map_err(|error| StoreError::io("read", &identity_path, error))?;

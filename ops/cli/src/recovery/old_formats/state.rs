@@ -156,5 +156,5 @@ fn verified_payload<'v>(
 }
 
 fn invalid(family: Family, key: &[u8]) -> StoreError {
-    StoreError::Corrupt(codec::describe(family, key, "doesn't match its checksum or its format"))
+    StoreError::corrupt(codec::describe(family, key, "doesn't match its checksum or its format"))
 }
