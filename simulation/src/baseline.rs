@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use crate::{
@@ -47,22 +47,20 @@ pub fn compare(path: &Path) -> Result<bool> {
         let plan = case.plan().with_context(|| format!("{}: {name}", path.display()))?;
         let mut pauses_ms = Vec::new();
         let mut leader_changes = 0;
-        let mut verdict = "";
+        let mut has_violation = false;
         let plans = (0..SEEDS_COUNT).map(|seed| Plan { seed, ..plan.clone() });
         runner::run_all(plans, 2, None, |Finished { outcome, .. }| {
             pauses_ms.push(outcome.pauses_ms.into_values().max().unwrap_or(0));
             leader_changes += outcome.leader_changes;
             if let Some(violation) = outcome.violations.first() {
                 println!("seed {} of {name} violates {}: {}", outcome.seed, violation.invariant, violation.text);
-                verdict = "FAILED";
+                has_violation = true;
             }
         });
 
         pauses_ms.sort_unstable();
         let pause_ms = pauses_ms[pauses_ms.len() / 2];
-        if !is_close(pause_ms, case.pause_ms, PAUSE_SLACK_MS) || !is_close(leader_changes, case.leader_changes, 0) {
-            verdict = "CHANGED: if this is intended, update the stored values";
-        }
+        let verdict = case.verdict(has_violation, pause_ms, leader_changes);
         let pause = format!("{pause_ms} ({})", case.pause_ms);
         let changes = format!("{leader_changes} ({})", case.leader_changes);
         println!("{name:<28} {pause:>18} {changes:>24}  {verdict}");
@@ -72,7 +70,9 @@ pub fn compare(path: &Path) -> Result<bool> {
 }
 
 fn read_cases(path: &Path) -> Result<BTreeMap<String, Case>> {
-    Ok(toml::from_str(&fs::read_to_string(path)?)?)
+    let cases: BTreeMap<String, Case> = toml::from_str(&fs::read_to_string(path)?)?;
+    ensure!(!cases.is_empty(), "the file has no cases");
+    Ok(cases)
 }
 
 fn is_close(measured: u64, stored: u64, slack: u64) -> bool {
@@ -80,6 +80,18 @@ fn is_close(measured: u64, stored: u64, slack: u64) -> bool {
 }
 
 impl Case {
+    /// Returns the verdict on the measured results, which is empty if the case passes.
+    fn verdict(&self, has_violation: bool, pause_ms: u64, leader_changes: u64) -> &'static str {
+        if has_violation {
+            "FAILED"
+        } else if is_close(pause_ms, self.pause_ms, PAUSE_SLACK_MS) && is_close(leader_changes, self.leader_changes, 0)
+        {
+            ""
+        } else {
+            "CHANGED: if this is intended, update the stored values"
+        }
+    }
+
     /// Returns a plan in which one client pays, and the fault lasts until the load ends.
     fn plan(&self) -> Result<Plan> {
         let Case { fault, for_ms, .. } = self;
@@ -103,8 +115,18 @@ mod tests {
     #[test]
     fn each_case_is_a_valid_plan_with_one_fault() {
         let cases = read_cases(Path::new("baseline.toml")).unwrap();
-        assert!(!cases.is_empty());
         assert!(cases.values().all(|case| case.plan().unwrap().faults.len() == 1));
+    }
+
+    #[test]
+    fn a_file_without_cases_is_refused() {
+        assert!(read_cases(Path::new("/dev/null")).is_err());
+    }
+
+    #[test]
+    fn a_violation_is_reported_even_if_the_values_have_changed() {
+        let case = Case { fault: toml::Table::new(), for_ms: 1_000, pause_ms: 100, leader_changes: 0 };
+        assert_eq!(case.verdict(true, 5_000, 9), "FAILED");
     }
 
     #[test]
