@@ -113,6 +113,9 @@ pub fn consistency_out(level: Level) -> Consistency {
 pub fn answer_of_error(error: ClientError) -> Answer {
     match error {
         ClientError::InvalidRequest(malformed) => Answer::Malformed(malformed.to_string()),
+        ClientError::Unavailable { reason, message } if reason == jangbu_proto::reason::SUSPENDED => {
+            Answer::Unavailable(format!("{reason}: {message}"))
+        }
         error if error.nothing_was_done() => Answer::Unavailable(error.to_string()),
         error => Answer::Unknown(error.to_string()),
     }

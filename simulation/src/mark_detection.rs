@@ -8,6 +8,8 @@ pub mod places;
 
 use std::collections::BTreeMap;
 
+use jangbu_proto::cluster::v1::ProblemKind;
+
 use crate::{
     auditor::{Books, codes, records::*},
     invariants::{Observation, leaders_stay::Election},
@@ -30,7 +32,7 @@ pub fn in_status(
     if before.is_some_and(|before| has_truncated_log(now, before)) {
         reached.push(&marks::TRUNCATED);
     }
-    if now.status.warnings.iter().any(|warning| warning.contains("disk")) {
+    if now.status.problems.iter().any(|problem| problem.kind() == ProblemKind::DiskStalled) {
         reached.push(&marks::DISK_HUNG);
     }
     if before.is_some_and(|before| before.status.recent_repairs_count < now.status.recent_repairs_count) {

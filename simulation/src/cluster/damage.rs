@@ -22,7 +22,7 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_proto::cluster::v1::{ProblemKind, StatusReply};
 use jangbu_raft_store::schema::Family;
 
 use super::{
@@ -345,7 +345,7 @@ impl Cluster<'_> {
     }
 
     pub(super) fn has_unconfirmed_copy(&self, node_index: usize) -> bool {
-        self.last_status(node_index).warnings.iter().any(|warning| warning.contains("unconfirmed copy"))
+        self.last_status(node_index).problems.iter().any(|problem| problem.kind() == ProblemKind::StateUnconfirmed)
     }
 
     /// Returns the last status that a node has reported, or an empty status.

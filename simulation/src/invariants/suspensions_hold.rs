@@ -6,7 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, admin_command::Command, change_suspension::Change};
+use jangbu_proto::{
+    cluster::v1::{AdminCommand, AuditRecord, admin_command::Command, change_suspension::Change},
+    reason::SUSPENDED,
+};
 use prost::Message as _;
 
 use crate::auditor::records::{Answer, Author, Call, ChangeEvent};
@@ -31,9 +34,9 @@ impl Period {
     }
 }
 
-/// Returns whether a call was refused because of a suspension.
+/// Returns whether a call was refused because of a suspension. The text of such a refusal includes its reason.
 pub fn is_suspended(answer: &Answer) -> bool {
-    matches!(answer, Answer::Unavailable(why) | Answer::Unknown(why) if why.contains("an operator has suspended"))
+    matches!(answer, Answer::Unavailable(why) | Answer::Unknown(why) if why.contains(SUSPENDED))
 }
 
 /// Fails with the first command, call or change event that contradicts the suspensions in the audit trail.
@@ -120,7 +123,7 @@ mod tests {
         assert_eq!([4, 6, 10].map(|log_index| may_write(0, log_index)), [true, false, true]);
         assert!(may_write(1, 6));
 
-        let refusal = Answer::Unavailable("an operator has suspended the writes".into());
+        let refusal = Answer::Unavailable(SUSPENDED.into());
         assert_eq!([0, 1].map(|client| check(&trail, &call(client, refusal.clone()), &[]).is_ok()), [true, false]);
     }
 
