@@ -23,7 +23,7 @@ use std::{
 use jangbu_proto::{
     cluster::v1::Token,
     identity::{Grant, Ledgers, Role, Roles},
-    phrases, reason,
+    reason,
     request::RequestLedgers,
     token::Bearer,
 };
@@ -292,7 +292,7 @@ impl Authorization {
             return Ok(());
         }
         match ledger {
-            0 => Err(self.not_granted(&format!("{}: set the filter's `ledger`", phrases::QUERY_OVER_ALL_LEDGERS))),
+            0 => Err(self.not_granted("this query covers all ledgers: set the filter's `ledger`")),
             ledger => Err(self.not_granted(&format!("this query covers ledger {ledger}"))),
         }
     }

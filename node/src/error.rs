@@ -5,13 +5,7 @@
 use std::time::Duration;
 
 use jangbu_ledger::Cursor;
-use jangbu_proto::{
-    Malformed,
-    cluster::v1::StopNotice,
-    cluster_id::ClusterId,
-    phrases::{DAMAGED_STATE, OVERLOADED, RETRY_IN, TENANT_LOOKUPS},
-    reason,
-};
+use jangbu_proto::{Malformed, cluster::v1::StopNotice, cluster_id::ClusterId, reason};
 use jangbu_raft_store::{StoreError, identity::superseded_message};
 
 /// Why a call failed, by what the caller should do next.
@@ -21,11 +15,11 @@ pub enum CallError {
     #[error("{0}")]
     Malformed(#[from] Malformed),
     /// The node has more load than capacity. Nothing was done; retry after `retry_after`.
-    #[error("{OVERLOADED}{what}{RETRY_IN}{retry_after:?}")]
+    #[error("overloaded: {what}; retry in {retry_after:?}")]
     Overloaded { what: &'static str, retry_after: Duration },
     /// The tenant has exceeded its rate of disk lookups. Unlike other overload, this depends on the request's ids, so
     /// other requests of the same caller may pass.
-    #[error("{OVERLOADED}{TENANT_LOOKUPS}{RETRY_IN}{retry_after:?}")]
+    #[error("overloaded: too many lookups of stored ids for this ledger; retry in {retry_after:?}")]
     TenantLookups { retry_after: Duration },
     /// The cluster can't answer now. Nothing was done; retry, here or at another node.
     #[error("{message}")]
@@ -131,6 +125,22 @@ pub fn identity_suspended(caller: &str) -> CallError {
     CallError::unavailable(reason::SUSPENDED, message)
 }
 
+/// Returns the error for a backup that requests an entry which is no longer in the log.
+pub fn entry_purged(index: u64) -> CallError {
+    let message = format!("entry {index} was purged from this node's log; take another full backup");
+    CallError::precondition(reason::GONE_BY, message)
+}
+
+/// Returns the error for a verification that the store has failed.
+pub fn verification_failed(error: StoreError) -> CallError {
+    match error {
+        StoreError::Corrupt(_) | StoreError::DamagedState(_) => {
+            CallError::unavailable(reason::STATE_DAMAGED, CallError::from(error).to_string())
+        }
+        _ => error.into(),
+    }
+}
+
 impl From<StoreError> for CallError {
     fn from(error: StoreError) -> Self {
         match error {
@@ -165,7 +175,7 @@ pub enum NodeError {
     #[error("timed out closing the damaged state; restart this node to continue the repair")]
     MustReopen,
     #[error(
-        "{DAMAGED_STATE} {reason}. This node has repaired its state {repairs_count} times within {days} days, so its \
+        "damaged state: {reason}. This node has repaired its state {repairs_count} times within {days} days, so its \
          disk is failing. Replace it with a node that has a new node_id and a different disk (jangbu node replace)"
     )]
     FailingDisk { reason: String, repairs_count: usize, days: u64 },
@@ -180,4 +190,24 @@ pub enum NodeError {
     /// The member `reported_by` was recovered, and has become the cluster `successor`.
     #[error("node {reported_by} reports that {}", superseded_message(successor))]
     Superseded { reported_by: u64, successor: [u8; 16] },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The backup, the command line and the Rust library of release a9a6b231 recognize these errors by their wording.
+    #[test]
+    fn the_wording_that_the_previous_release_matches_is_unchanged() {
+        assert!(entry_purged(7).to_string().contains("take another full backup"));
+
+        let retry_after = Duration::from_millis(70);
+        let overloaded = CallError::Overloaded { what: "full", retry_after };
+        assert_eq!(overloaded.to_string(), "overloaded: full; retry in 70ms");
+        let lookups = CallError::TenantLookups { retry_after };
+        assert_eq!(lookups.to_string(), "overloaded: too many lookups of stored ids for this ledger; retry in 70ms");
+
+        let damaged = verification_failed(StoreError::unreadable_entry(7, "it is too short"));
+        assert!(damaged.to_string().contains("damaged state:"));
+    }
 }

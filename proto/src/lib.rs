@@ -40,7 +40,6 @@ pub mod identity;
 pub mod json;
 mod malformed;
 pub mod names;
-pub mod phrases;
 mod quota;
 mod reader;
 pub mod reason;

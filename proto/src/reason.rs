@@ -152,6 +152,9 @@ reasons! {
 /// The value of `ErrorInfo.domain` in every error that a node sends.
 pub const DOMAIN: &str = "jangbu";
 
+/// The `limit` of an OVERLOADED error for a tenant that has exceeded its rate of disk lookups.
+pub const TENANT_LOOKUPS: &str = "tenant_lookups";
+
 /// How many ids an OUTCOME_UNKNOWN lists: about 4 KB, well within the limit on headers.
 pub const IDS_MAX: usize = 100;
 
@@ -202,11 +205,21 @@ pub fn wrong_cluster(message: impl Into<String>, cluster_id: ClusterId) -> Statu
 
 /// Returns the status RESOURCE_EXHAUSTED, with the delay in RetryInfo.
 pub fn overloaded(message: impl Into<String>, retry_after: Duration) -> Status {
+    overloaded_with(message.into(), retry_after, BTreeMap::new())
+}
+
+/// Returns the status of [`overloaded`], with the name of the exceeded limit in ErrorInfo's metadata.
+pub fn limit_exceeded(limit: &str, message: impl Into<String>, retry_after: Duration) -> Status {
+    let metadata = BTreeMap::from([(LIMIT.to_owned(), limit.to_owned())]);
+    overloaded_with(message.into(), retry_after, metadata)
+}
+
+fn overloaded_with(message: String, retry_after: Duration, metadata: BTreeMap<String, String>) -> Status {
     let retry_delay =
         prost_types::Duration { seconds: retry_after.as_secs() as i64, nanos: retry_after.subsec_nanos() as i32 };
     let retry_info = pb::RetryInfo { retry_delay: Some(retry_delay) };
-    let details = vec![error_info(OVERLOADED, BTreeMap::new()), any(RETRY_INFO, &retry_info)];
-    compose(Code::ResourceExhausted, message.into(), details)
+    let details = vec![error_info(OVERLOADED, metadata), any(RETRY_INFO, &retry_info)];
+    compose(Code::ResourceExhausted, message, details)
 }
 
 /// Returns the status DEADLINE_EXCEEDED, with the ids in ErrorInfo's metadata: `ids_count`, `first_id`, `last_id`, and
@@ -231,6 +244,7 @@ pub fn failure(status: &Status) -> v1::Failure {
         reason: details.reason,
         message: status.message().to_owned(),
         retry_after_ms: details.retry_after.map_or(0, |delay| u32::try_from(delay.as_millis()).unwrap_or(u32::MAX)),
+        limit: details.limit.unwrap_or_default(),
     }
 }
 
@@ -240,6 +254,8 @@ pub struct ErrorDetails {
     /// The reason, which is empty if no node sent the error: a connection broke, or a proxy answered.
     pub reason: String,
     pub retry_after: Option<Duration>,
+    /// The name of the exceeded limit, which may come with OVERLOADED.
+    pub limit: Option<String>,
     /// The first field that BadRequest names.
     pub field: Option<Malformed>,
     /// The notice that comes with a node's refusal of a peer.
@@ -260,6 +276,7 @@ pub fn details(status: &Status) -> ErrorDetails {
                 let info = decoded::<ErrorInfo>(&detail).filter(is_ours).unwrap_or_default();
                 details.last_common = info.metadata.get(LAST_COMMON).and_then(|cursor| cursor.parse().ok());
                 details.cluster_id = info.metadata.get(CLUSTER_ID).and_then(|id| id.parse().ok());
+                details.limit = info.metadata.get(LIMIT).cloned();
                 details.reason = info.reason;
             }
             RETRY_INFO => details.retry_after = decoded(&detail).and_then(retry_delay),
@@ -274,8 +291,10 @@ pub fn details(status: &Status) -> ErrorDetails {
 /// Returns the status that [`failure`] was made from, without ids.
 pub fn status_of_failure(failure: &v1::Failure) -> Status {
     let code = Code::from_i32(failure.code);
+    let retry_after = Duration::from_millis(failure.retry_after_ms.into());
     match failure.reason.as_str() {
-        OVERLOADED => overloaded(&failure.message, Duration::from_millis(failure.retry_after_ms.into())),
+        OVERLOADED if failure.limit.is_empty() => overloaded(&failure.message, retry_after),
+        OVERLOADED => limit_exceeded(&failure.limit, &failure.message, retry_after),
         reason => status(code, reason, &failure.message),
     }
 }
@@ -295,6 +314,7 @@ fn first_violation(bad_request: pb::BadRequest) -> Option<Malformed> {
 
 const LAST_COMMON: &str = "last_common";
 const CLUSTER_ID: &str = "cluster_id";
+const LIMIT: &str = "limit";
 
 const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
 const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
@@ -397,6 +417,7 @@ mod tests {
     fn an_error_survives_the_packed_stream() {
         for status in [
             overloaded("full", Duration::from_millis(40)),
+            limit_exceeded(TENANT_LOOKUPS, "too many", Duration::from_millis(40)),
             status(Code::Unavailable, NO_LEADER, "no leader is known"),
             outcome_unknown("unknown", [1].into_iter()),
         ] {

@@ -22,8 +22,11 @@ pub enum ClientError {
 
     /// The cluster is overloaded, and the request had no effect. Retry after `retry_after`. `is_local` is true if the
     /// client's own queue refused the call, and false if a node did.
-    #[error("overloaded: {message}; retry in {retry_after:?}")]
-    Overloaded { retry_after: Duration, message: String, is_local: bool },
+    ///
+    /// `is_lookup_limit` is true if the request's ids have exceeded the tenant's rate of disk lookups. Requests with
+    /// other ids may then succeed immediately.
+    #[error("{message}")]
+    Overloaded { retry_after: Duration, message: String, is_local: bool, is_lookup_limit: bool },
 
     /// No node was able to respond in time, and the request had no effect. Retry with the same ids or new ones.
     /// `reason` is one of the constants in [`crate::reason`]. If no node replied, it is

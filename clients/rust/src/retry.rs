@@ -46,7 +46,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_proto::{Malformed, phrases, reason};
+use jangbu_proto::{Malformed, reason};
 use jangbu_transport::HandshakeRefused;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, ConnectError, Response, Status};
@@ -595,8 +595,9 @@ pub(crate) fn is_credential_refused(status: &Status) -> bool {
 }
 
 /// The error of a call that this client doesn't send, to spare the node.
-pub(crate) fn overloaded(message: &str) -> ClientError {
-    ClientError::Overloaded { retry_after: PAUSE_MAX, message: message.to_owned(), is_local: true }
+pub(crate) fn overloaded(cause: &str) -> ClientError {
+    let message = format!("overloaded: {cause}; retry in {PAUSE_MAX:?}");
+    ClientError::Overloaded { retry_after: PAUSE_MAX, message, is_local: true, is_lookup_limit: false }
 }
 
 /// A failed attempt, classified by what the client can conclude and do.
@@ -649,10 +650,12 @@ fn classify(status: &Status) -> FailedAttempt {
         (_, reason::INTERNAL) => FailedAttempt::maybe_done(Next::OtherNode, unavailable()),
         (_, reason::OVERLOADED) => {
             let retry_after = details.retry_after.unwrap_or(PAUSE_MAX);
-            // The error says by itself that the node is overloaded, and for how long.
-            let cause =
-                message.trim_start_matches(phrases::OVERLOADED).split(phrases::RETRY_IN).next().unwrap_or_default();
-            let error = ClientError::Overloaded { retry_after, message: cause.to_owned(), is_local: false };
+            let is_lookup_limit = match details.limit.as_deref() {
+                Some(limit) => limit == reason::TENANT_LOOKUPS,
+                // A node of release a9a6b231 names no limit. One call could then fail the other calls of its batch.
+                None => message.contains("too many lookups of stored ids for this ledger"),
+            };
+            let error = ClientError::Overloaded { retry_after, message, is_local: false, is_lookup_limit };
             FailedAttempt::nothing_done(Next::After(retry_after), error)
         }
         (_, reason::WRONG_CLUSTER) if details.cluster_id.is_some() => FailedAttempt::nothing_done(

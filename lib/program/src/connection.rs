@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use jangbu_client::{Client, ClientConfig, ClientError, ClusterId, reason};
-use jangbu_proto::phrases;
 
 use crate::{
     credentials::{self, Credentials, SharedTransport},
@@ -82,10 +81,10 @@ pub fn failure(error: ClientError) -> Failure {
         },
         ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
             .advise("the request may have been applied: retry it with the same ids, which is always safe"),
-        ClientError::NotAllowed { .. } if message.contains(phrases::QUERY_OVER_ALL_LEDGERS) => {
+        ClientError::NotAllowed { reason, .. } if reason == reason::LEDGER_NOT_GRANTED => {
             Failure::new(Kind::Denied, message).advise(
-                "add --ledger N with a ledger that you have access to; commands without that option require access to \
-                 all ledgers",
+                "use a credential that has access (--cert and --key, or --token-file); to limit a query to a ledger \
+                 that you have access to, add --ledger N",
             )
         }
         ClientError::NotAllowed { reason, .. } if is_unauthenticated(&reason) => credentials::unauthenticated(message),

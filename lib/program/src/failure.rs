@@ -72,6 +72,8 @@ pub enum Cause {
     IndexGone,
     /// The node has replaced a snapshot whose download was interrupted.
     SnapshotReplaced,
+    /// The ledger's history, or its transparency log, isn't what was signed.
+    HistoryAltered,
 }
 
 /// An error for a person: what failed, what to do next, and the exit code.

@@ -41,7 +41,7 @@ use jangbu_proto::{
     cluster::v1::{
         EntryId, ReadLogReply, ReadLogRequest, ReadSnapshotReply, ReadSnapshotRequest, StateMark as WireMark,
     },
-    phrases, reason,
+    reason,
 };
 use jangbu_raft_store::{LogId, SnapshotData, StateMark, StoreError, log_id};
 use openraft::async_runtime::WatchReceiver as _;
@@ -319,11 +319,7 @@ impl BackupApi {
             // The log id is looked up after the read, because a purge may run at the same time.
             *after = match self.group.log.log_id_at(last) {
                 Some(id) if !entries.is_empty() => id,
-                _ => {
-                    let message =
-                        format!("entry {} was purged from this node's log; {}", after.index + 1, phrases::LOG_PURGED);
-                    return Err(CallError::precondition(reason::GONE_BY, message));
-                }
+                _ => return Err(crate::error::entry_purged(after.index + 1)),
             };
 
             let mark = if last == mark.at.log_index { Some(wire_mark(mark)) } else { None };

@@ -31,8 +31,9 @@ pub fn to_status(error: CallError) -> Status {
     let message = error.to_string();
     match error {
         CallError::Malformed(malformed) => reason::malformed(&malformed),
-        CallError::Overloaded { retry_after, .. } | CallError::TenantLookups { retry_after } => {
-            reason::overloaded(message, retry_after)
+        CallError::Overloaded { retry_after, .. } => reason::overloaded(message, retry_after),
+        CallError::TenantLookups { retry_after } => {
+            reason::limit_exceeded(reason::TENANT_LOOKUPS, message, retry_after)
         }
         CallError::HistoryChanged { last_common } => reason::history_changed(message, last_common),
         CallError::WrongCluster { cluster_id } => reason::wrong_cluster(message, cluster_id),
@@ -54,6 +55,13 @@ mod tests {
     use jangbu_proto::Malformed;
 
     use super::*;
+
+    #[test]
+    fn the_limit_on_a_tenants_lookups_is_an_overload_with_a_name() {
+        let details = reason::details(&to_status(CallError::TenantLookups { retry_after: Duration::ZERO }));
+        assert_eq!(details.reason, reason::OVERLOADED);
+        assert_eq!(details.limit.as_deref(), Some(reason::TENANT_LOOKUPS));
+    }
 
     #[test]
     fn metrics_name_an_error_as_its_status_does() {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use jangbu_program::{
     Failure,
-    failure::Kind,
+    failure::{Cause, Kind},
     small_file,
     storage::{Storage, StorageError},
 };
@@ -28,12 +28,12 @@ const ALARM_ADVICE: &str = "check that the cluster, key and salt file belong to 
 
 /// Returns the failure for evidence that the ledger's history, or the log, isn't what was signed.
 pub(crate) fn alarm(message: impl Into<String>) -> Failure {
-    Failure::new(Kind::Unhealthy, message).advise(ALARM_ADVICE)
+    Failure::new(Kind::Unhealthy, message).caused_by(Cause::HistoryAltered).advise(ALARM_ADVICE)
 }
 
 /// Returns whether [`alarm`] has made this failure. An exceeded merge delay has the same exit code, but isn't an alarm.
 pub(crate) fn is_alarm(failure: &Failure) -> bool {
-    failure.advice.as_deref() == Some(ALARM_ADVICE)
+    failure.is_caused_by(Cause::HistoryAltered)
 }
 
 pub(crate) struct Log {

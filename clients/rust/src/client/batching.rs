@@ -36,7 +36,7 @@ use std::{
 };
 
 use jangbu_ledger::{Account, AccountId, CreateTransferStatus, LEGS_MAX, STEPS_MAX, Transfer, TransferFlags};
-use jangbu_proto::{batch::EVENTS_MAX, phrases};
+use jangbu_proto::batch::EVENTS_MAX;
 use tokio::{
     sync::{Semaphore, oneshot},
     task::yield_now,
@@ -550,7 +550,7 @@ fn may_be_caused_by_one_call(error: &ClientError) -> bool {
         ClientError::NotAllowed { .. } => !error.is_at_limit(),
         ClientError::InvalidRequest(_) => true,
         // One call with a repeated id can exceed this limit for its whole batch.
-        ClientError::Overloaded { message, .. } => message == phrases::TENANT_LOOKUPS,
+        ClientError::Overloaded { is_lookup_limit, .. } => *is_lookup_limit,
         _ => false,
     }
 }

@@ -566,6 +566,7 @@ async fn a_lasting_overload_is_reported_with_its_delay() {
         retry_after: Duration::from_secs(4),
         message: "the queue is full".into(),
         is_local: false,
+        is_lookup_limit: false,
     };
     assert_eq!(error, expected);
     assert!(started.elapsed() <= Duration::from_secs(5));

@@ -3,7 +3,6 @@
 use std::iter::repeat_n;
 
 use futures_util::future::join_all;
-use jangbu_proto::phrases;
 use tokio::{task::JoinHandle, time::sleep};
 use tonic::Code;
 
@@ -223,11 +222,16 @@ async fn a_step_that_meets_a_limit_in_a_batch_is_sent_again_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn the_lookup_limit_of_a_batch_refuses_no_step_that_would_pass_alone() {
-    let (cluster, client) = with_holds().await;
-    let message = format!("{}{}{}60s", phrases::OVERLOADED, phrases::TENANT_LOOKUPS, phrases::RETRY_IN);
-    cluster.nodes[0].script([Act::Fail(reason::overloaded(message, Duration::from_secs(60)))]);
-    booked([pay(101), pay(102)].map(|step| start(&client, [step]))).await;
-    assert_eq!(requests(&cluster), ["PP", "P", "P"]);
+    let delay = Duration::from_secs(60);
+    let named = reason::limit_exceeded(reason::TENANT_LOOKUPS, "any wording", delay);
+    let of_previous_release =
+        reason::overloaded("overloaded: too many lookups of stored ids for this ledger; retry in 60s", delay);
+    for refusal in [named, of_previous_release] {
+        let (cluster, client) = with_holds().await;
+        cluster.nodes[0].script([Act::Fail(refusal)]);
+        booked([pay(101), pay(102)].map(|step| start(&client, [step]))).await;
+        assert_eq!(requests(&cluster), ["PP", "P", "P"]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -34,7 +34,7 @@ use jangbu_formats::backup::{
 };
 use jangbu_program::{
     clock::now_ns,
-    failure::{Failure, Kind},
+    failure::{Cause, Failure, Kind},
     interruption::{self, Shutdown},
     operator,
     output::{self, Output},
@@ -42,7 +42,7 @@ use jangbu_program::{
 };
 use jangbu_proto::{
     cluster::v1::{ReadLogReply, ReadLogRequest, ReadSnapshotReply},
-    phrases, reason,
+    reason,
 };
 use jangbu_raft_store::manifest::FileInfo;
 use serde::Serialize;
@@ -55,7 +55,7 @@ use super::{
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
     reporter::Reporter,
-    snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource, is_snapshot_replaced},
+    snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
 };
 use crate::recovery::old_formats;
 
@@ -298,7 +298,7 @@ impl Arguments {
     ) -> Result<Report, Failure> {
         for _ in 0..RESTARTS_MAX {
             match self.copy_snapshot(repository, source, archiver).await {
-                Err(failure) if is_snapshot_replaced(&failure) => {
+                Err(failure) if failure.is_caused_by(Cause::SnapshotReplaced) => {
                     archiver.spinner.suspend(|| output::note(format!("starting again: {}", failure.message)));
                 }
                 done => return done,
@@ -423,7 +423,7 @@ fn is_temporary(failure: &Failure) -> bool {
 }
 
 fn is_purged(failure: &Failure) -> bool {
-    failure.kind == Kind::Conflict && failure.message.contains(phrases::LOG_PURGED)
+    failure.is_caused_by(Cause::IndexGone)
 }
 
 /// Checks that all pieces exist. From now on the record protects them from `prune`, which may have run meanwhile.

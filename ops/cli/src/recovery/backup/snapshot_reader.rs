@@ -8,7 +8,7 @@ use jangbu_cluster::{
 };
 use jangbu_program::{
     credentials,
-    failure::{Failure, Kind},
+    failure::{Cause, Failure, Kind},
     operator::{self, Operator},
 };
 use jangbu_proto::cluster::v1::{ReadSnapshotReply, ReadSnapshotRequest};
@@ -29,14 +29,6 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The pause between two checks whether the snapshot is complete.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The words by which a failure says that a snapshot couldn't be read to its end with a new token.
-const REPLACED: &str = "the token became invalid during the snapshot download, and the node has since \
-    replaced that snapshot";
-
-pub fn is_snapshot_replaced(failure: &Failure) -> bool {
-    failure.message.contains(REPLACED)
-}
 
 /// The node that is read from.
 pub struct SnapshotSource {
@@ -181,7 +173,9 @@ impl SnapshotReader {
         if let Some(description) = &self.description
             && reopened.describe().await? != *description
         {
-            return Err(self.broken(REPLACED));
+            let why = "the token became invalid during the snapshot download, and the node has since replaced that \
+                snapshot";
+            return Err(self.broken(why).caused_by(Cause::SnapshotReplaced));
         }
         reopened.ask(&self.position.file, self.position.offset).await;
         *self = reopened;
