@@ -37,7 +37,7 @@ use crate::{
     keyrings::Keyrings,
     kubernetes::{Document, EventType, Kubernetes, Store},
     metrics::Metrics,
-    observation::{Observation, Role, claim_name, observe},
+    observation::{Observation, Role, Voter, claim_name, observe},
     problems::{Problem, Problems, Reason, diagnose},
     recovery,
     rollout::{self, HealthHistory},
@@ -350,6 +350,6 @@ fn has_reached_values(seen: &Observation) -> bool {
     let Some(leader) = &seen.leader else { return false };
     let members_count = leader.members.iter().filter(|member| member.role != Role::Replica).count();
     // A warning of all voters, such as a full disk, is probably due to the values, and may stop payments.
-    let do_all_warn = seen.voters.iter().all(|voter| !voter.warning_kinds().is_empty());
+    let do_all_warn = seen.voters.iter().all(Voter::has_warning);
     seen.has_own_values && rollout::is_complete(seen) && members_count == seen.voters.len() && !do_all_warn
 }

@@ -157,7 +157,7 @@ fn remove_surplus_member(state: &State, seen: &Observation, leader: &Leader) -> 
         // The warning of a voter that awaits its rollback doesn't count, because the rollback waits for this removal.
         let is_rolled_back =
             matches!(rollout::change_for(state, seen, voter), Some(Change::Rollback | Change::Withdrawal));
-        leader.is_served_by(voter) && (voter.warning_kinds().is_empty() || is_rolled_back)
+        leader.is_served_by(voter) && (!voter.has_warning() || is_rolled_back)
     };
     if seen.voters.len() < VOTERS_MIN || !seen.voters.iter().all(is_healthy) {
         return None;
@@ -224,8 +224,8 @@ fn evict_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Act
     // A voter with a warning is upgraded first, as the upgrade may be its remedy. It is rolled back last, so that its
     // warning isn't taken for harm that the rollback does.
     let comes_later = |voter: &Voter| match rollout::change_for(state, seen, voter) {
-        Some(Change::Rollback) => !voter.warning_kinds().is_empty(),
-        _ => voter.warning_kinds().is_empty(),
+        Some(Change::Rollback) => voter.has_warning(),
+        _ => !voter.has_warning(),
     };
     let spare = due.filter(|(voter, _)| is_spare(voter));
     let (_, pod) = spare.min_by_key(|(voter, _)| (comes_later(voter), voter.answers_as(leader.id)))?;
@@ -239,7 +239,7 @@ fn replace_unhealthy_voter(state: &State, seen: &Observation) -> Option<Action> 
         let is_suspect = match rollout::change_for(state, seen, voter)? {
             Change::Upgrade => !state.is_proven(pod) && !voter.has_ready_pod(),
             Change::Rollback => !voter.has_ready_pod(),
-            Change::Withdrawal => !rollout::serves(seen, voter) || !voter.warning_kinds().is_empty(),
+            Change::Withdrawal => !rollout::serves(seen, voter) || voter.has_warning(),
         };
         (is_suspect && seen.others_have_quorum(voter)).then(|| delete(pod, "it is outdated and unhealthy"))
     })

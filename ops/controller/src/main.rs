@@ -53,6 +53,7 @@ mod supply;
 #[cfg(test)]
 mod tests;
 mod token;
+mod warning;
 
 use std::{path::PathBuf, process::ExitCode};
 

@@ -3,9 +3,10 @@
 //! Invariants
 //! * A replica is never called. What is known about it comes from its pod and from the leader.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use jangbu_cluster::quorum::majority;
 use jangbu_program::{Failure, clock, credentials::SharedTransport, operator::Operator, text};
 use jangbu_proto::cluster::v1::{MemberStatus, StatusReply};
 use serde_json::Value;
@@ -15,6 +16,7 @@ use crate::{
     config::{CLIENT_PORT, Config, PEER_PORT},
     https,
     kubernetes::{self, Kubernetes},
+    warning::{self, Warning},
 };
 
 const STATUS_LIMIT: Duration = Duration::from_secs(3);
@@ -98,8 +100,8 @@ pub(crate) struct Node {
     /// The voters that the node knows. There are none while the node is in no cluster.
     pub(crate) voter_ids: Vec<u64>,
     pub(crate) is_ready: bool,
-    /// What `jangbu cluster health` would list for a ready node, such as a full disk.
-    pub(crate) warnings: Vec<String>,
+    /// The problems that `jangbu cluster health` would list for a ready node, such as a full disk.
+    pub(crate) warnings: Vec<Warning>,
     pub(crate) cluster: ClusterReport,
 }
 
@@ -156,14 +158,14 @@ impl Observation {
         let others = || self.voters.iter().filter(|other| other.name != voter.name);
         if let Some(leader) = &self.leader {
             let serving_count = others().filter(|other| leader.is_served_by(other)).count();
-            return serving_count > leader.members_with(Role::Voter).count() / 2;
+            return serving_count >= majority(leader.members_with(Role::Voter).count());
         }
         // The leader may have a bad setting that keeps it from answering the controller. Its followers still answer.
         let staying = others().filter(|other| other.pod.as_ref().is_some_and(|pod| !pod.is_terminating));
         let ready: Vec<&Node> = staying.filter_map(|other| other.node.as_ref()).filter(|node| node.is_ready).collect();
         let counts_quorum = |node: &&Node| {
             let ready_voters_count = ready.iter().filter(|other| node.voter_ids.contains(&other.id)).count();
-            ready_voters_count > node.voter_ids.len() / 2
+            ready_voters_count >= majority(node.voter_ids.len())
         };
         !ready.is_empty() && ready.iter().all(counts_quorum)
     }
@@ -181,10 +183,17 @@ impl Pod {
 }
 
 impl Voter {
-    /// Returns the node's warnings without their numbers, so that those of two nodes can be compared.
-    pub(crate) fn warning_kinds(&self) -> BTreeSet<String> {
-        let warnings = self.node.iter().flat_map(|node| &node.warnings);
-        warnings.map(|warning| warning.replace(|character: char| character.is_ascii_digit(), "")).collect()
+    pub(crate) fn has_warning(&self) -> bool {
+        self.warnings().next().is_some()
+    }
+
+    /// Returns whether the other voter has each of this voter's warnings too.
+    pub(crate) fn shares_all_warnings_with(&self, other: &Voter) -> bool {
+        self.warnings().all(|own| other.warnings().any(|warning| warning.is_same_as(own)))
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = &Warning> {
+        self.node.iter().flat_map(|node| &node.warnings)
     }
 
     /// Returns whether the voter's pod is ready. That needs all its containers, and the clients' Service needs that.
@@ -256,7 +265,7 @@ pub(crate) async fn observe(
     let mut leaders = Vec::new();
     for (voter, status) in voters.iter_mut().zip(statuses) {
         let Some(status) = status else { continue };
-        let node = node(&status);
+        let node = node(voter, &status);
         leaders.extend(leader(&node, voter, &status));
         voter.node = Some(node);
     }
@@ -278,17 +287,13 @@ async fn status(transport: &SharedTransport, voter: &Voter) -> Option<StatusRepl
     timeout(STATUS_LIMIT, operator.status()).await.ok()?.ok()
 }
 
-fn node(status: &StatusReply) -> Node {
+fn node(voter: &Voter, status: &StatusReply) -> Node {
     let voters = status.members.iter().filter(|member| member.voter);
-    let mut warnings = status.warnings.clone();
-    if status.ready && !status.payments_fail_because.is_empty() {
-        warnings.push(status.payments_fail_because.clone());
-    }
     Node {
         id: status.node.as_ref().map_or(0, |node| node.node_id),
         voter_ids: voters.filter_map(|member| member.node.as_ref()).map(|node| node.node_id).collect(),
         is_ready: status.ready,
-        warnings,
+        warnings: warning::find(voter.client_address(), status),
         cluster: cluster_report(status),
     }
 }

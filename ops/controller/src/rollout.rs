@@ -106,11 +106,10 @@ fn is_rescue(seen: &Observation, pod: &Pod) -> bool {
 /// value that was once right can have become wrong.
 fn is_harmed(seen: &Observation, voter: &Voter) -> bool {
     let created_at_s = |voter: &Voter| voter.pod.as_ref().map(|pod| pod.created_at_s);
-    let is_older_and_healthy = |other: &Voter| {
-        created_at_s(other) < created_at_s(voter) && serves(seen, other) && other.warning_kinds().is_empty()
-    };
+    let is_older_and_healthy =
+        |other: &Voter| created_at_s(other) < created_at_s(voter) && serves(seen, other) && !other.has_warning();
     let mut outdated = seen.voters.iter().filter(|other| seen.is_outdated(other));
-    !voter.warning_kinds().is_empty() && outdated.all(is_older_and_healthy)
+    voter.has_warning() && outdated.all(is_older_and_healthy)
 }
 
 /// Returns the voters that have the present revision, or whose next pod is about to get it.
@@ -144,7 +143,7 @@ fn present_fault(seen: &Observation, voter: &Voter) -> Option<Fault> {
 /// revision, and the upgrade may be its remedy.
 fn has_new_warning(seen: &Observation, voter: &Voter) -> bool {
     let mut outdated = seen.voters.iter().filter(|other| seen.is_outdated(other));
-    outdated.any(|other| !voter.warning_kinds().is_subset(&other.warning_kinds()))
+    outdated.any(|other| !voter.shares_all_warnings_with(other))
 }
 
 /// Returns the upgraded voters that stop an upgrade. A voter that has crashed counts until it has passed the canary

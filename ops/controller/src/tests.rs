@@ -3,6 +3,10 @@
 mod model;
 mod simulated_kubernetes;
 
+use jangbu_proto::cluster::v1::{
+    self, ContinuousBackup, Lockout, NodeInfo, ProblemKind, StatusReply, Suspension, WriteFailures, WriteWindow,
+};
+
 use crate::{
     admission::{Admission, Refusal, accept_restore, admit},
     decision::{Action, decide, disruption_budget, learn},
@@ -12,6 +16,7 @@ use crate::{
     recovery::{choose_leader, enter_phase},
     rollout::HealthHistory,
     state::{Phase, State},
+    warning,
 };
 
 #[derive(Default)]
@@ -73,6 +78,39 @@ fn without_quorum(report: ClusterReport) -> ClusterReport {
 
 fn problem(reason: Reason, name: &str) -> Result<u64, Refusal> {
     Err(Refusal::Problem(Problem::new(reason, name)))
+}
+
+/// Returns the status of a ready node without problems.
+fn healthy() -> StatusReply {
+    StatusReply { ready: true, leader_id: 1, ..StatusReply::default() }
+}
+
+/// Returns the status of a node whose release reports a problem without a kind.
+fn untyped(detail: &str) -> StatusReply {
+    StatusReply { warnings: vec![detail.into()], ..healthy() }
+}
+
+fn typed(kind: impl Into<i32>, detail: &str) -> StatusReply {
+    StatusReply { problems: vec![v1::Problem { kind: kind.into(), detail: detail.into() }], ..untyped(detail) }
+}
+
+fn failing_payments(reason: &str) -> StatusReply {
+    StatusReply { payments_fail_because: reason.into(), ..healthy() }
+}
+
+/// Returns whether an upgrade pauses if the canary and the outdated voters send these statuses.
+fn is_upgrade_paused(canary: &StatusReply, outdated: &StatusReply) -> bool {
+    let mut world = World::running(3);
+    world.start_canary();
+    world.observe_warnings(1, outdated);
+    world.observe_warnings(2, canary);
+    world.observe_warnings(3, outdated);
+    world.seen.now_s += CANARY_S;
+    let is_paused = world.settle().is_empty();
+    if is_paused {
+        assert_eq!(world.reasons(), [Reason::UpgradeStalled]);
+    }
+    is_paused
 }
 
 impl World {
@@ -173,8 +211,17 @@ impl World {
         }
     }
 
-    fn warn(&mut self, ordinal: u64, warning: &str) {
-        self.voter(ordinal).node.as_mut().unwrap().warnings = vec![warning.into()];
+    fn warn(&mut self, ordinal: u64, detail: &str) {
+        self.observe_warnings(ordinal, &untyped(detail));
+    }
+
+    /// Gives a voter's node the warnings that follow from a status.
+    fn observe_warnings(&mut self, ordinal: u64, status: &StatusReply) {
+        let voter = self.voter(ordinal);
+        let endpoint = voter.client_address();
+        let node = voter.node.as_mut().unwrap();
+        let info = NodeInfo { node_id: node.id, ..NodeInfo::default() };
+        node.warnings = warning::find(endpoint, &StatusReply { node: Some(info), ..status.clone() });
     }
 
     /// Stops a node, as between two starts of its container.
@@ -496,15 +543,63 @@ fn a_canary_whose_pod_is_not_ready_stops_an_upgrade() {
     assert_eq!(world.reasons(), [Reason::UpgradeStalled, Reason::VoterDown]);
 }
 
+/// A kind of problem that a later release has added.
+const LATER_KIND: i32 = 1_000;
+
 #[test]
 fn a_warning_of_all_voters_stops_no_upgrade() {
-    let mut world = World::running(3);
-    world.start_canary();
-    for ordinal in 1..=3 {
-        world.warn(ordinal, &format!("its certificate expires within {ordinal} h"));
+    let stalled = |detail: &str| typed(ProblemKind::DiskStalled, detail);
+    // Each row has the situation, the canary's status, and the status of the outdated voters.
+    let rows = [
+        ("a kind was reworded", stalled("a sync hangs"), stalled("its disk has stalled")),
+        ("only the canary sends kinds", stalled("stalled for 3 s"), untyped("stalled for 12 s")),
+        ("only the canary sends no kinds", untyped("stalled for 3 s"), stalled("stalled for 12 s")),
+        ("no voter sends kinds", untyped("stalled for 3 s"), untyped("stalled for 12 s")),
+        ("the kind is unknown", typed(LATER_KIND, "it is too hot"), typed(LATER_KIND, "it is too hot")),
+        ("payments fail everywhere", failing_payments("no commits"), failing_payments("commits have stalled")),
+    ];
+    for (situation, canary, outdated) in rows {
+        assert!(!is_upgrade_paused(&canary, &outdated), "{situation}");
     }
-    world.seen.now_s += CANARY_S;
-    assert_eq!(world.settle(), ["evict pod v3"]);
+}
+
+#[test]
+fn a_warning_of_only_the_canary_stops_an_upgrade() {
+    let full = || typed(ProblemKind::DiskAlmostFull, "its disk is almost full");
+    // Each row has the situation, the canary's status, and the status of the outdated voters.
+    let rows = [
+        ("the others are healthy", full(), healthy()),
+        ("the others have another kind", full(), typed(ProblemKind::DiskStalled, "its disk is almost full")),
+        ("the others have another problem without a kind", full(), untyped("its disk has stalled")),
+        ("no voter sends kinds", untyped("its disk is almost full"), untyped("its disk has stalled")),
+        ("the kind is unknown", typed(LATER_KIND, "it is too hot"), healthy()),
+        ("the unknown kinds differ", typed(LATER_KIND, "it is too hot"), typed(LATER_KIND + 1, "it is too cold")),
+        ("payments fail only through the canary", failing_payments("it can't reach the leader"), healthy()),
+        ("payments fail besides a shared problem", StatusReply { payments_fail_because: "x".into(), ..full() }, full()),
+    ];
+    for (situation, canary, outdated) in rows {
+        assert!(is_upgrade_paused(&canary, &outdated), "{situation}");
+    }
+}
+
+#[test]
+fn a_problem_of_the_whole_cluster_is_no_warning_of_the_voter_that_reports_it() {
+    let failures = vec![WriteFailures { outcome: "overloaded".into(), count: 100 }];
+    let write_windows = vec![WriteWindow { requests_count: 100, failures }; 3];
+    let continuous_backups = vec![ContinuousBackup { lag_s: 3_600, ..ContinuousBackup::default() }];
+    let lockouts = vec![Lockout { identity: "shop".into(), reason: "expired".into() }];
+    let suspension = Some(Suspension { writes_suspended: true, ..Suspension::default() });
+    let rows = [
+        ("writes fail", StatusReply { write_windows, ..healthy() }),
+        ("a backup lags", StatusReply { continuous_backups, ..healthy() }),
+        ("a client is locked out", StatusReply { lockouts, ..healthy() }),
+        ("writes are suspended", StatusReply { suspension, ..healthy() }),
+        ("a clock has jumped", StatusReply { clock_jump_ms: 600_000, ..healthy() }),
+        ("there is no leader", StatusReply { ready: false, leader_id: 0, ..failing_payments("no leader is known") }),
+    ];
+    for (situation, status) in rows {
+        assert!(!is_upgrade_paused(&status, &healthy()), "{situation}");
+    }
 }
 
 #[test]

@@ -7,9 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use jangbu_cluster::problems::Kind;
+
 use crate::{
     enrollment::Contents,
     observation::{Leader, Member, Node, Observation, Pod, Role, Voter},
+    warning::Warning,
 };
 
 /// The time of one step of the model, which is one round of the controller.
@@ -272,11 +275,12 @@ impl Kubernetes {
         let pod = self.pods.get(&ordinal).filter(|pod| pod.gone_at_s.is_none())?;
         let Container::Running { node_id, .. } = pod.container else { return None };
         let warns = self.qualities[pod.revision] == Quality::Warns;
+        let warning = Warning { kind: Kind::DiskAlmostFull, description: String::new() };
         Some(Node {
             id: node_id,
             voter_ids: self.volumes[&ordinal].voter_ids.clone(),
             is_ready: self.is_ready(ordinal),
-            warnings: Vec::from_iter(warns.then(|| "its disk is almost full".to_owned())),
+            warnings: Vec::from_iter(warns.then_some(warning)),
             ..Node::default()
         })
     }
