@@ -14,7 +14,7 @@
 //!   write or towards a lockout.
 //! * Nothing here affects readiness, or the handling of a call.
 //!
-//! Not here: evaluating the outcomes across the cluster (`ops/cluster/src/outages.rs`, `ops/deploy/prometheus`).
+//! Not here: evaluating the outcomes across the cluster (`ops/cluster/src/problems.rs`, `ops/deploy/prometheus`).
 
 mod certificates;
 mod lockouts;
@@ -34,7 +34,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use self::{certificates::ClientCertificates, lockouts::Lockouts, writes::WriteCounts};
+use self::{
+    certificates::ClientCertificates,
+    lockouts::Lockouts,
+    writes::{SAMPLES_PER_WINDOW, WriteCounts},
+};
 use crate::{
     authorization::Authorization,
     environment::Clock,
@@ -44,8 +48,11 @@ use crate::{
     process::Process,
 };
 
-/// How often the counts of writes are sampled, and the gauges are updated.
-const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// How often the counts of writes are sampled. `StatusReply.write_seconds` has one window for each sample.
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+
+/// The number of samples after which the gauges are updated.
+const SAMPLES_PER_UPDATE: usize = 5;
 
 /// An identity can be locked out only if it has written within this time.
 const RECENT_WRITER: Duration = Duration::from_secs(24 * 3_600);
@@ -151,7 +158,12 @@ impl Outcomes {
 
     /// Returns the counts of write requests in the recent windows, the oldest first.
     pub fn write_windows(&self) -> Vec<v1::WriteWindow> {
-        self.writes.windows()
+        self.writes.windows(SAMPLES_PER_WINDOW)
+    }
+
+    /// Returns the counts of the same requests for each second, the oldest first.
+    pub fn write_seconds(&self) -> Vec<v1::WriteWindow> {
+        self.writes.windows(1)
     }
 
     /// Returns the writers whose calls to this node have all been rejected for at least a minute, and those whose
@@ -175,8 +187,10 @@ impl Outcomes {
     /// Samples the counts of writes and updates the gauges, until it is dropped.
     pub async fn run(self: Arc<Self>) {
         loop {
-            sleep(SAMPLE_EVERY).await;
-            self.writes.sample();
+            for _ in 0..SAMPLES_PER_UPDATE {
+                sleep(SAMPLE_EVERY).await;
+                self.writes.sample();
+            }
             self.metrics.outcomes.record_lockouts(&self.locked_out());
             self.certificates().remove_unused(Instant::now());
             let earliest_expiry_s = self.certificates().earliest_expiry_s();

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 import incidents
 from deployment import Deployment, Prometheus
-from harness import ROOT
+from harness import ROOT, wait_for
 
 #: The time within which a fault must be reported.
 GUARANTEE_S = 180
@@ -35,6 +35,9 @@ class Row:
     pages: dict[str, str] = field(default_factory=dict)
     nodes: int = 1
     options: Sequence = ()
+    #: After the repair, `jangbu cluster health` must stop reporting failing writes once this many payments in a row
+    #: have succeeded.
+    payments_to_recover: int = 0
 
 
 ROWS = [
@@ -91,6 +94,7 @@ ROWS = [
         problem="there is no leader",
         pages=dict(JangbuNoLeader="no leader", JangbuWritesFailing="unavailable"),
         nodes=3,
+        payments_to_recover=12,
     ),
     Row(
         incidents.lasting_overload,
@@ -169,6 +173,8 @@ def run_row(prometheus, row):
         next(stages, None)
         deployment.jangbu("dev", "restart")
         deployment.wait_for_payment()
+        if row.payments_to_recover:
+            assert_recovery_is_noticed(deployment, row.payments_to_recover)
         eventually(lambda: assert_quiet(deployment), CLEAR_S)
         assert deployment.all_pages_so_far() == row.pages.keys()
 
@@ -189,6 +195,13 @@ def assert_reported(deployment, row):
 def assert_still_paging(deployment, row):
     assert deployment.pages().keys() == row.pages.keys()
     assert deployment.problems()
+
+
+def assert_recovery_is_noticed(deployment, payments_count):
+    now = time.monotonic()
+    successes = ["ok"] * payments_count
+    wait_for("payments in a row", lambda: deployment.outcomes_since(now)[-payments_count:] == successes, pause_s=0.5)
+    assert "write requests are failing" not in deployment.problems()
 
 
 def assert_experienced(outcomes, expected):

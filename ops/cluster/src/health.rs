@@ -1,6 +1,6 @@
-//! Derives a cluster's health from the statuses of its nodes: the leader, the quorum margin and the problems.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! The report and the exit code of `jangbu cluster health`.
+//!
+//! Not here: what is a problem, and which problems make the command fail (`problems.rs`).
 
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -9,8 +9,9 @@ use jangbu_program::{
 use serde::Serialize;
 
 use crate::{
-    nodes::{self, Node, NodeStatus, Suspension, newest_status, statuses},
-    outages,
+    nodes::{self, Node, Suspension, newest_status, statuses},
+    problems::{self, Problem},
+    quorum,
 };
 
 /// The result of `jangbu cluster health`.
@@ -31,12 +32,14 @@ pub struct Health {
     pub voters_serving: usize,
     /// The number of voters that may still fail before writes stop. A negative number says how many are missing.
     pub quorum_margin: Option<i64>,
-    /// The time by which log time is ahead of the clocks. [`outages`] decides whether that is a problem.
+    /// The time by which log time is ahead of the clocks. [`crate::problems`] decides whether that is a problem.
     log_time_ahead_ms: u64,
+    /// The descriptions of the problems that make the cluster unhealthy.
     pub problems: Vec<String>,
+    /// The kind of each of `problems`, in the same order.
+    problem_kinds: Vec<problems::Kind>,
     pub read_replicas: usize,
-    /// The read replicas that are silent or behind, the suspended identities, and the client certificates that expire
-    /// soon. They don't make the cluster unhealthy.
+    /// The descriptions of the other problems.
     pub warnings: Vec<String>,
     pub suspension: Suspension,
     /// Whether a recovery has created the cluster, and no operator has allowed writes yet.
@@ -47,73 +50,38 @@ impl Health {
     /// Derives the leader, the quorum margin and the problems from the nodes' statuses. The most recent status decides
     /// which nodes are members.
     pub fn of(nodes: &[Node]) -> Health {
-        // Without any response, nothing is known but the errors.
+        let (failures, warnings): (Vec<Problem>, Vec<Problem>) =
+            problems::find(nodes).into_iter().partition(Problem::is_failure);
+        let problem_kinds = failures.iter().map(|problem| problem.kind).collect();
+        let problems: Vec<String> = failures.into_iter().map(|problem| problem.description).collect();
         let Some(newest) = newest_status(nodes) else {
-            return Health { problems: absence_problems(nodes), ..Health::default() };
+            return Health { problems, problem_kinds, ..Health::default() };
         };
-        let leader_id = confirmed_leader(nodes);
 
-        let with_lost_entries: BTreeSet<u64> =
-            statuses(nodes).flat_map(|status| status.members_with_lost_entries.iter().copied()).collect();
-        let suspension = newest.suspension.clone();
-        let is_recovery_pending = newest.is_recovery_pending;
-        let mut problems = match is_recovery_pending {
-            true => vec![pending_recovery_problem(nodes)],
-            false => Vec::from_iter(suspended_writes_problem(&suspension)),
-        };
-        problems.extend(outages::find(nodes).into_iter().map(|outage| outage.description));
-        problems.extend(with_lost_entries.iter().copied().map(lost_entries_problem));
-        problems.extend(absence_problems(nodes));
-        problems.extend(reported_problems(nodes, newest));
-        if leader_id.is_none() {
-            problems.push("there is no leader".into());
-        }
-        problems.extend(digest_problems(nodes));
-
-        let voters: BTreeSet<u64> = newest.voters.iter().copied().collect();
-        let voters_serving =
-            statuses(nodes).filter(|status| status.serves() && voters.contains(&status.node_id)).count();
-        let majority = voters.len() / 2 + 1;
-        let is_voter = |status: &&NodeStatus| voters.contains(&status.node_id);
-        // Without a leader no voter serves, but each one that responds can help to elect a leader.
-        let is_available = |status: &&NodeStatus| match leader_id {
-            Some(_) => status.serves(),
-            None => !with_lost_entries.contains(&status.node_id),
-        };
-        let available = statuses(nodes).filter(is_voter).filter(is_available);
-        let mut quorum_margin = available.filter(|status| !status.is_disk_stalled).count() as i64 - majority as i64;
-        // A ready node proves that a quorum responds, even if this command can't reach all of its voters. But a voter
-        // responds even while its disk is stalled.
-        let has_stalled_voter = statuses(nodes).filter(is_voter).any(|status| status.is_disk_stalled);
-        if !has_stalled_voter && statuses(nodes).any(|status| status.ready) {
-            quorum_margin = quorum_margin.max(0);
-        }
-
+        let voters = statuses(nodes).filter(|status| newest.voters.contains(&status.node_id));
         let members_count = newest.voters.len() + newest.learners.len();
         let member_statuses = || statuses(nodes).filter(|status| newest.is_member(status.node_id));
-        let nodes_writable = match suspension.writes_suspended {
+        let nodes_writable = match newest.suspension.writes_suspended {
             true => 0,
             false => member_statuses().filter(|status| status.pays()).count(),
         };
-        let mut warnings = nodes::read_replica_warnings(nodes);
-        warnings.extend(suspension.suspended_identities.iter().map(|name| suspended_identity_warning(name)));
-        warnings.extend(outages::certificate_warnings(nodes));
         Health {
             healthy: Some(problems.is_empty()),
             uninitialized: statuses(nodes).all(|status| status.cluster_id.is_empty()),
-            leader_id,
+            leader_id: quorum::confirmed_leader(nodes),
             nodes_count: if members_count == 0 { statuses(nodes).count() } else { members_count },
             nodes_writable,
             nodes_readable: member_statuses().filter(|status| status.ready).count(),
-            voters: voters.len(),
-            voters_serving,
-            quorum_margin: Some(quorum_margin),
+            voters: newest.voters.len(),
+            voters_serving: voters.filter(|status| status.serves()).count(),
+            quorum_margin: quorum::margin(nodes),
             log_time_ahead_ms: log_time_ahead_ms(nodes),
             problems,
+            problem_kinds,
             read_replicas: newest.read_replicas.len(),
-            warnings,
-            suspension,
-            is_recovery_pending,
+            warnings: warnings.into_iter().map(|problem| problem.description).collect(),
+            suspension: newest.suspension.clone(),
+            is_recovery_pending: newest.is_recovery_pending,
         }
     }
 
@@ -137,7 +105,7 @@ impl Health {
             return Err(Failure::new(Kind::Unavailable, "no leader: writes fail, but local reads continue")
                 .advise(no_leader_advice(self.quorum_margin)));
         }
-        if self.suspension.writes_suspended && self.problems.len() == 1 {
+        if self.problem_kinds == [problems::Kind::WritesSuspended] {
             let advice = match self.is_recovery_pending {
                 true => "finish or abandon the recovery: see docs/operating/recovery.md",
                 false => "when the applications may write again, run: jangbu resume writes",
@@ -167,111 +135,11 @@ pub fn no_leader_advice(quorum_margin: Option<i64>) -> String {
     }
 }
 
-/// Returns the id of the most recent leader that a quorum has confirmed, if there is one.
-fn confirmed_leader(nodes: &[Node]) -> Option<u64> {
-    // A ready node has heard from a quorum under its leader, which may be out of reach from here. A leader that has
-    // lost its quorum leads no node, whether or not it knows that.
-    let leaders = statuses(nodes).filter_map(|status| match status.role.as_str() {
-        "Leader" if status.has_quorum() => Some((status.term, status.node_id)),
-        "Leader" => None,
-        _ if status.ready && status.leader_id > 0 => Some((status.term, status.leader_id)),
-        _ => None,
-    });
-    leaders.max().map(|(_term, id)| id)
-}
-
 /// Returns the median of the nodes' reports, because log time also looks ahead to a node whose own clock is late.
 fn log_time_ahead_ms(nodes: &[Node]) -> u64 {
     let mut reports_ms: Vec<u64> = statuses(nodes).map(|status| status.log_time_ahead_ms).collect();
     reports_ms.sort_unstable();
     reports_ms.get(reports_ms.len() / 2).copied().unwrap_or(0)
-}
-
-/// Describes each node that didn't return its status.
-fn absence_problems(nodes: &[Node]) -> Vec<String> {
-    let members_are_known = newest_status(nodes).is_some_and(|newest| !newest.voters.is_empty());
-    let mut problems = Vec::new();
-    for node in nodes.iter().filter(|node| node.status.is_none()) {
-        if node.is_of_another_cluster() {
-            let error = node.error.as_deref().unwrap_or("");
-            problems.push(format!("{error}: stop that node, or remove it from the endpoints of every client"));
-            continue;
-        }
-        let what = if node.refusal.is_some() { "refused the call" } else { "isn't responding" };
-        let is_stray = members_are_known && node.member.is_none();
-        let hint =
-            if is_stray { " (no member has this address: check whether --endpoints is out of date)" } else { "" };
-        problems.push(format!("{} {what}: {}{hint}", node.endpoint, node.error.as_deref().unwrap_or("")));
-    }
-    problems
-}
-
-/// Describes what the nodes report about themselves: that they aren't ready, that they are ready without being members,
-/// that payments fail, and their warnings.
-fn reported_problems(nodes: &[Node], newest: &NodeStatus) -> Vec<String> {
-    let mut problems = Vec::new();
-    for status in statuses(nodes).filter(|status| !status.ready) {
-        let was_removed = status.draining && !newest.is_member(status.node_id);
-        let why = if was_removed { "it is not a member" } else { &status.not_ready_because };
-        problems.push(format!("node {} isn't ready: {why}", status.node_id));
-    }
-    for status in statuses(nodes).filter(|status| status.ready && newest.is_outsider(status.node_id)) {
-        problems.push(format!("node {} is ready, but isn't a member of the cluster: stop it", status.node_id));
-    }
-    for status in statuses(nodes).filter(|status| status.ready && !status.pays()) {
-        problems.push(format!("payments are failing on node {}: {}", status.node_id, status.payments_fail_because));
-    }
-    for status in statuses(nodes) {
-        problems.extend(status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node_id)));
-    }
-    problems
-}
-
-/// Describes each log index at which two replicas have different digests.
-fn digest_problems(nodes: &[Node]) -> Vec<String> {
-    let mut digests_by_index: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
-    for status in statuses(nodes) {
-        digests_by_index.entry(status.applied_index).or_default().insert(&status.digest);
-    }
-    let differing = digests_by_index.iter().filter(|(_, digests)| digests.len() > 1);
-    differing.map(|(index, _)| format!("replicas differ at log index {index}: run `jangbu verify`")).collect()
-}
-
-fn suspended_writes_problem(suspension: &Suspension) -> Option<String> {
-    if !suspension.writes_suspended {
-        return None;
-    }
-    let exceptions = match suspension.allowed_writers.as_slice() {
-        [] => String::new(),
-        writers => format!(", except for {}", writers.join(", ")),
-    };
-    Some(format!("writes are suspended{exceptions}; to resume them, run: jangbu resume writes"))
-}
-
-fn pending_recovery_problem(nodes: &[Node]) -> String {
-    let calling = statuses(nodes).flat_map(|status| &status.calling_old_node_ids);
-    let calling: Vec<String> = calling.map(ToString::to_string).collect();
-    if calling.is_empty() {
-        return "writes are suspended after a recovery; if the old cluster is lost, run `jangbu resume writes`, which \
-                stops it permanently"
-            .into();
-    }
-    format!(
-        "writes are suspended after a recovery, but the old cluster's node(s) {} are running; if a majority of its \
-         voters can run, abandon the recovery",
-        calling.join(", ")
-    )
-}
-
-fn suspended_identity_warning(identity: &str) -> String {
-    format!("{identity} is suspended; to resume it, run: jangbu resume identity {}", output::shell_word(identity))
-}
-
-fn lost_entries_problem(node_id: u64) -> String {
-    format!(
-        "node {node_id} has lost entries that it had acknowledged, for example after a restore from a disk snapshot, \
-         and must not vote again: start a node with a new id, and run `jangbu node replace {node_id} PEER`"
-    )
 }
 
 /// Formats the health as `jangbu cluster health` prints it.

@@ -14,14 +14,11 @@ use std::{
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use jangbu_program::{
     clock::now_ns,
-    failure::{Failure, Kind},
-    operator::{ConnectLimit, Operator, USE_A_CERTIFICATE, is_connect_timeout},
+    failure::{Cause, Failure, Kind},
+    operator::{ConnectLimit, Operator, is_connect_timeout},
     output, text,
 };
-use jangbu_proto::{
-    cluster::v1::{self, MemberStatus, NodeInfo, StatusReply},
-    phrases::OF_ANOTHER_CLUSTER,
-};
+use jangbu_proto::cluster::v1::{self, MemberStatus, NodeInfo, StatusReply};
 use serde::Serialize;
 use tokio::{
     task::JoinSet,
@@ -290,15 +287,6 @@ impl Node {
     pub fn absent(endpoint: String, error: String) -> Node {
         Node { endpoint, status: None, error: Some(error), refusal: None, member: None, is_of_another_cluster: false }
     }
-
-    /// Returns the node's id, or its address if the id isn't known.
-    pub fn name(&self) -> String {
-        match (&self.status, &self.member) {
-            (Some(status), _) => status.node_id.to_string(),
-            (None, Some(member)) => member.node_id.to_string(),
-            (None, None) => self.endpoint.clone(),
-        }
-    }
 }
 
 /// Returns the statuses of the nodes that responded.
@@ -410,33 +398,10 @@ pub struct ReadReplica {
 }
 
 impl ReadReplica {
-    /// A read replica that is silent for longer has missed several heartbeats on any network.
-    const SILENCE_MS_MAX: u64 = 3_000;
-    /// A read replica that lacks more entries is still catching up.
-    const LAG_ENTRIES_MAX: u64 = 1_000;
-
     fn of(member: &MemberStatus) -> Option<ReadReplica> {
         let node_id = member.node.as_ref().filter(|node| node.read_replica)?.node_id;
         Some(ReadReplica { node_id, lag_entries: member.lag_entries, last_contact_age_ms: member.last_contact_age_ms })
     }
-
-    fn warning(&self) -> Option<String> {
-        let id = self.node_id;
-        if self.last_contact_age_ms.is_none_or(|age_ms| age_ms > Self::SILENCE_MS_MAX) {
-            return Some(format!("read replica {id} isn't responding to the leader"));
-        }
-        if self.lag_entries.is_none_or(|lag| lag > Self::LAG_ENTRIES_MAX) {
-            return Some(format!("read replica {id} hasn't caught up yet"));
-        }
-        None
-    }
-}
-
-/// Returns a warning for each read replica that is silent or behind, if the leader is among the nodes.
-pub fn read_replica_warnings(nodes: &[Node]) -> Vec<String> {
-    let leaders = statuses(nodes).filter(|status| status.role == "Leader");
-    let Some(leader) = leaders.max_by_key(|status| status.recency()) else { return Vec::new() };
-    leader.read_replicas.iter().filter_map(ReadReplica::warning).collect()
 }
 
 /// Returns the members in a status that aren't read replicas.
@@ -577,15 +542,16 @@ fn list_nodes(mut answers: Answers) -> Vec<Node> {
         let member = members.get(&endpoint).cloned();
         match answer {
             Ok(reply) => {
-                let status = NodeStatus::from(reply);
-                if seen.insert(status.node_id) {
-                    nodes.push(Node { endpoint, status: Some(status), error: None, refusal: None, member });
+                let node_id = reply.node.as_ref().map(|node| node.node_id);
+                if seen.insert(node_id) {
+                    nodes.push(Node { member, ..Node::responding(endpoint, reply) });
                 }
             }
             Err(failure) => {
-                let error = Some(failure.message.clone());
+                let absent = Node::absent(endpoint, failure.message.clone());
+                let is_of_another_cluster = failure.is_caused_by(Cause::WrongCluster);
                 let refusal = if is_refusal(&failure) { Some(failure) } else { None };
-                nodes.push(Node { endpoint, status: None, error, refusal, member });
+                nodes.push(Node { refusal, member, is_of_another_cluster, ..absent });
             }
         }
     }
@@ -706,7 +672,8 @@ fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> R
         return Ok(status);
     }
     let origin = if status.pending_recovery.is_some() { ", of a recovery that can still be abandoned" } else { "" };
-    Err(Failure::new(Kind::Unavailable, format!("the node at {address} {OF_ANOTHER_CLUSTER}, {its_id}{origin}")))
+    let message = format!("the node at {address} belongs to another cluster, {its_id}{origin}");
+    Err(Failure::new(Kind::Unavailable, message).caused_by(Cause::WrongCluster))
 }
 
 /// Replaces a node's status with an error if the node is in no cluster but has a member's id, as a wiped node has.
@@ -740,20 +707,15 @@ fn displaced_members(answers: &Answers) -> Vec<Node> {
         }
         let Some(Ok(status_at_address)) = answers.get(&node.client_address) else { continue };
         let Some(other) = id_of(status_at_address) else { continue };
-        displaced.push(Node {
-            endpoint: node.client_address.clone(),
-            status: None,
-            error: Some(format!("node {other} responded at the client address of node {}", node.node_id)),
-            refusal: None,
-            member: Some(Member::from(node)),
-        });
+        let error = format!("node {other} responded at the client address of node {}", node.node_id);
+        displaced.push(Node { member: Some(Member::from(node)), ..Node::absent(node.client_address.clone(), error) });
     }
     displaced
 }
 
 /// Returns whether a node that runs has refused to return its status.
 fn is_refusal(failure: &Failure) -> bool {
-    matches!(failure.kind, Kind::Denied | Kind::Conflict) || failure.advice.as_deref() == Some(USE_A_CERTIFICATE)
+    matches!(failure.kind, Kind::Denied | Kind::Conflict) || failure.is_caused_by(Cause::TokenUnchecked)
 }
 
 #[cfg(test)]
@@ -791,6 +753,9 @@ mod tests {
                 .is_ok()
         };
         assert_eq!([is_taken(&[1]), is_taken(&[]), is_taken(&[2])], [true, true, false]);
+
+        let foreign = of_cluster(Some("01"), "a", StatusReply { cluster_id: vec![2].into(), ..StatusReply::default() });
+        assert!(list_nodes(Answers::from([("a".into(), foreign)]))[0].is_of_another_cluster);
     }
 
     #[test]

@@ -26,6 +26,8 @@ mod clients;
 mod clocks;
 mod consensus;
 mod members;
+#[cfg(test)]
+mod tests;
 mod writes;
 
 use serde::Serialize;

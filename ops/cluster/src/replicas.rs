@@ -6,16 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_program::{
-    failure::{Failure, Kind},
+    failure::{Cause, Failure, Kind},
     output, text,
 };
-use jangbu_proto::{cluster::v1::VerifyReply, phrases::DAMAGED_STATE};
+use jangbu_proto::cluster::v1::VerifyReply;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
     connection::GlobalOptions,
     nodes::{self, Node},
+    problems,
+    quorum::majority,
 };
 
 #[derive(Debug, Serialize)]
@@ -67,8 +69,10 @@ pub async fn ask(global: &GlobalOptions) -> Result<Replicas, Failure> {
     for _ in 0..ATTEMPTS_MAX {
         let nodes = nodes::ask_all(global).await?;
         nodes::check_any_answer(&nodes)?;
-        for warning in nodes::read_replica_warnings(&nodes) {
-            output::note(format!("warning: {warning}"));
+        for problem in problems::find(&nodes) {
+            if problem.kind == problems::Kind::ReadReplicaAway {
+                output::note(format!("warning: {}", problem.description));
+            }
         }
         let applied = highest_applied_index(&nodes);
         // Without traffic no later index is ever reached, so the first attempt uses the current one.
@@ -120,7 +124,7 @@ async fn recount_at(global: &GlobalOptions, nodes: &[Node], index: u64) -> Resul
     let mut absent: Vec<String> = nodes.iter().filter_map(|node| node.error.clone()).collect();
     let mut damage: BTreeMap<u64, String> = nodes::statuses(nodes)
         .filter(|status| !status.state_damage.is_empty())
-        .map(|status| (status.node_id, format!("{DAMAGED_STATE} {}", status.state_damage)))
+        .map(|status| (status.node_id, format!("damaged state: {}", status.state_damage)))
         .collect();
     let mut index_was_passed = false;
     for (endpoint, node_id, answer) in asking.join_all().await {
@@ -128,7 +132,7 @@ async fn recount_at(global: &GlobalOptions, nodes: &[Node], index: u64) -> Resul
             Ok(reply) => replicas.push(Replica::new(node_id, voters.contains(&node_id), endpoint, reply)),
             Err(failure) => {
                 index_was_passed |= failure.kind == Kind::Conflict;
-                if failure.message.contains(DAMAGED_STATE) {
+                if failure.is_caused_by(Cause::StateDamaged) {
                     damage.insert(node_id, failure.message);
                 } else {
                     absent.push(failure.message);
@@ -216,7 +220,7 @@ impl Replicas {
         let answered = self.replicas.iter().filter(|replica| replica.is_voter).count();
         if self.voters == 0 {
             problems.push("the nodes are not in a cluster".into());
-        } else if answered <= self.voters / 2 {
+        } else if answered < majority(self.voters) {
             problems.push(format!("only {answered} of {} voters responded", self.voters));
         } else if !allow_absent {
             problems.extend(self.absent.iter().map(|absent| format!("not compared: {absent}")));

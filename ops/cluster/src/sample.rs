@@ -126,12 +126,6 @@ impl Metrics {
         self.0.iter().find(|series| series.name == name).map(|series| series.value)
     }
 
-    /// Returns the least value that satisfies `wanted`, among all series of that name.
-    pub fn least(&self, name: &str, wanted: impl Fn(f64) -> bool) -> Option<f64> {
-        let values = self.0.iter().filter(|series| series.name == name).map(|series| series.value);
-        values.filter(|value| wanted(*value)).reduce(f64::min)
-    }
-
     /// Returns a histogram's buckets, summed over the series whose labels satisfy `wanted`.
     pub fn buckets(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<Bucket> {
         let name = format!("{name}_bucket");

@@ -3,9 +3,7 @@
 //! Invariants
 //! * An unknown value is `None`, never 0.
 //!
-//! Not here: showing a view (`ops/console`).
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Not here: the cluster's problems (`problems.rs`), and showing a view (`ops/console`).
 
 use serde::Serialize;
 
@@ -31,20 +29,8 @@ pub struct View {
     pub refused_per_second: Option<f64>,
     pub payment_p99_seconds: Option<f64>,
     pub shed_per_second: Option<f64>,
-    pub replicas: Replicas,
     pub suspension: Suspension,
     pub nodes: Vec<Row>,
-}
-
-/// Whether the replicas have the same state, as far as this sample shows.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Replicas {
-    /// At least two replicas were at the same log index, and all replicas at the same index had equal digests.
-    Agree,
-    Differ,
-    /// All replicas were at different log indexes. `jangbu verify` compares them at one index.
-    NotComparable,
 }
 
 #[derive(Debug, Serialize)]
@@ -70,7 +56,6 @@ impl View {
     /// Computes the cluster's state at `now`, and its rates and percentiles since `before`.
     pub fn between(before: &Sample, now: &Sample) -> View {
         let seconds = (now.at - before.at).as_secs_f64();
-        let statuses: Vec<&NodeStatus> = now.statuses().collect();
         let health = Health::of(&now.to_nodes());
         // Both lists are in the order of `now.nodes`.
         let nodes = rows(before, now, seconds);
@@ -89,7 +74,6 @@ impl View {
             refused_per_second,
             payment_p99_seconds: percentile(0.99, payments(&intervals)),
             shed_per_second: rate(&intervals, "jangbu_shed_total", |_| true, seconds),
-            replicas: replicas(&statuses),
             suspension: health.suspension,
             nodes,
         }
@@ -263,24 +247,12 @@ fn percentile(share: f64, buckets: Vec<Bucket>) -> Option<f64> {
     None
 }
 
-/// Compares the digests of the replicas that are at the same log index.
-fn replicas(statuses: &[&NodeStatus]) -> Replicas {
-    let mut digests: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
-    for status in statuses {
-        digests.entry(status.applied_index).or_default().insert(&status.digest);
-    }
-    if digests.values().any(|digests| digests.len() > 1) {
-        return Replicas::Differ;
-    }
-    if digests.len() < statuses.len() { Replicas::Agree } else { Replicas::NotComparable }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::testing::{node, sample};
+    use crate::testing::sample;
 
     #[test]
     fn rates_and_percentiles_are_of_the_time_between_two_samples() {
@@ -318,19 +290,6 @@ mod tests {
         before.nodes[0].metrics = None;
         let view = View::between(&before, &sample(at + Duration::from_secs(1), 3_000, 598, 2));
         assert_eq!(view.payment_p99_seconds, None);
-    }
-
-    #[test]
-    fn replicas_at_one_index_agree_or_differ_and_at_others_cannot_be_compared() {
-        let status = |id, digest, index| {
-            let mut status = node(id, "Follower", digest).status.unwrap();
-            status.applied_index = index;
-            status
-        };
-        let judge = |statuses: &[NodeStatus]| replicas(&statuses.iter().collect::<Vec<_>>());
-        assert_eq!(judge(&[status(1, 7, 9), status(2, 7, 9), status(3, 8, 10)]), Replicas::Agree);
-        assert_eq!(judge(&[status(1, 7, 9), status(2, 8, 9), status(3, 8, 10)]), Replicas::Differ);
-        assert_eq!(judge(&[status(1, 7, 9), status(2, 8, 10), status(3, 9, 11)]), Replicas::NotComparable);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use clap::Subcommand;
 use jangbu_cluster::{
     connection::GlobalOptions,
     nodes::{self, Node, NodeStatus},
+    quorum::majority,
 };
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -176,7 +177,7 @@ struct Quorum {
 
 impl Quorum {
     fn of(voters: usize, serving: usize) -> Quorum {
-        Quorum { voters, serving, may_be_lost: serving as i64 - (voters as i64 / 2 + 1) }
+        Quorum { voters, serving, may_be_lost: serving as i64 - majority(voters) as i64 }
     }
 }
 
