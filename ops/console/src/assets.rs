@@ -146,16 +146,28 @@ mod tests {
         }
     }
 
+    /// The names of the kinds of problems in lower case, from the source of their enum.
+    fn problem_kinds() -> Vec<String> {
+        let source = include_str!("../../cluster/src/problems.rs");
+        let (_, rest) = source.split_once("pub enum Kind {").expect("the enum is there");
+        let lines = rest.lines().take_while(|line| *line != "}").filter(|line| !line.contains("//"));
+        lines.filter_map(|line| line.trim().strip_suffix(',')).map(str::to_lowercase).collect()
+    }
+
     #[test]
-    fn every_problem_has_texts_and_its_runbook_page_is_served() {
-        let english = messages("en.js");
-        for (kind, page) in crate::cluster::PAGES {
+    fn every_kind_of_problem_has_texts() {
+        let keys: BTreeSet<String> = messages("en.js").keys().map(|key| key.replace('_', "")).collect();
+        for kind in problem_kinds() {
             for part in ["title", "effect", "do"] {
-                assert!(english.contains_key(&format!("problem.{kind}.{part}")), "{kind}: {part}");
+                assert!(keys.contains(&format!("problem.{kind}.{part}")), "{kind}: {part}");
             }
-            if let Some(page) = page {
-                assert!(get(&format!("runbook/{page}.md")).is_some(), "{page}");
-            }
+        }
+    }
+
+    #[test]
+    fn every_runbook_page_of_a_problem_is_served() {
+        for (page, _) in crate::cluster::PAGES {
+            assert!(get(&format!("runbook/{page}.md")).is_some(), "{page}");
         }
     }
 }

@@ -6,7 +6,6 @@
 //!     sign_in       signing in at an OpenID Connect provider
 //!     viewers       whose credentials a browser uses, and the connections that they open
 //!     cluster       the status screen: the nodes, the rates and the problems
-//!     causes        the causes of outages, for either language
 //!     ledger        accounts, statements, transfers, change events
 //!     transaction   a transaction with its steps
 //!     lists         the search, the list of accounts, the trial balance
@@ -22,7 +21,6 @@
 //! Not here: connections, their limits and TLS (`transport`), words in Korean and English (`web/ko.js`, `web/en.js`).
 
 pub mod assets;
-mod causes;
 pub mod cluster;
 mod declarations;
 pub mod ledger;

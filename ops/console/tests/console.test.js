@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { after, before } from "node:test";
@@ -757,14 +757,71 @@ test("the transfers of a reference are grouped by chain, and money that passes t
   await end();
 });
 
-test("nodes with the same problem make one notice", async () => {
-  const { page, visit, end } = await open(await serve("--port", "0"));
-  const filling = (node, detail) => ({ kind: "disk_filling", page: "JangbuDiskFilling", node, detail });
-  const wrong = [filling("1", "12"), filling("2", "9"), filling("3", "14")];
-  await page.route("**/api/status", async (route) => {
+test("there is no verdict while the console is stopped, or after it has exited", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  const server = running.at(-1);
+  await visit("");
+  await see(words["verdict.well"]);
+  server.kill("SIGSTOP");
+  try {
+    await see(words["why.gone"].split("`")[0]);
+    assert.equal(await page.locator(".verdict").count(), 0);
+  } finally {
+    server.kill("SIGCONT");
+  }
+  await see(words["verdict.well"]);
+
+  server.kill("SIGKILL");
+  await see(words["why.gone"].split("`")[0]);
+  assert.equal(await page.locator(".verdict").count(), 0);
+  await end();
+});
+
+test("after the computer has slept, there is no verdict until a new status arrives", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("");
+  await see(words["verdict.well"]);
+  const release = Promise.withResolvers();
+  await page.route("**/api/status", (route) => release.promise.then(() => route.continue()));
+  await page.evaluate(() => {
+    const now = Date.now;
+    Date.now = () => now() + 3_600_000;
+    document.dispatchEvent(new Event("visibilitychange"));
+  });
+  assert.equal(await page.locator(".verdict").count(), 0);
+  release.resolve();
+  await see(words["verdict.well"]);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+  await end();
+});
+
+test("a failed verification or trial balance doesn't show the previous verdict", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const [path, button] of Object.entries({ books: "books.count", "trial-balance": "trial.sum" })) {
+    await visit(path);
+    await page.getByRole("button", { name: words[button] }).click();
+    await page.locator(".verdict").waitFor();
+    await page.route("**/api/**", (route) => route.abort());
+    await page.getByRole("button", { name: words[button] }).click();
+    await see(words["why.gone"].split("`")[0]);
+    assert.equal(await page.locator(".verdict").count(), 0);
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+  }
+  await end();
+});
+
+/** Replaces the problems in each status that the page receives. */
+function reportProblems(page, wrong) {
+  return page.route("**/api/status", async (route) => {
     const status = await (await route.fetch()).json();
     await route.fulfill({ json: { ...status, wrong } });
   });
+}
+
+test("nodes with the same problem make one notice", async () => {
+  const { page, visit, end } = await open(await serve("--port", "0"));
+  const filling = (node, amount) => ({ kind: "disk_filling", page: "JangbuDiskFilling", node, values: { amount } });
+  await reportProblems(page, [filling(1, 12), filling(2, 9), filling(3, 14)]);
   await visit("");
   assert.deepEqual(await lines(page, ".problem h2"), [
     "The disks on nodes 1, 2, 3 are filling up: 9% free on the fullest disk",
@@ -775,19 +832,29 @@ test("nodes with the same problem make one notice", async () => {
 
 test("the causes of failing writes and of a lagging backup are in the reader's language", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"), { language: "ko" });
-  const problem = (kind, cause) => ({ kind, critical: true, node: "", detail: "In English", causes: [cause] });
-  const wrong = [
-    problem("writes_failing", { kind: "writes_failing", outcome: "unavailable", percent: 100 }),
-    problem("backup_behind", { kind: "backup_slow", location: "/backup", lag_s: 300 }),
-  ];
-  await page.route("**/api/status", async (route) => {
-    const status = await (await route.fetch()).json();
-    await route.fulfill({ json: { ...status, wrong } });
-  });
+  const problem = (kind, values) => ({ kind, is_critical: true, node: null, description: "In English", values });
+  await reportProblems(page, [
+    problem("writes_failing", { outcome: "unavailable", percent: 100 }),
+    problem("backup_behind", { location: "/backup", lag_s: 300 }),
+  ]);
   await visit("");
   await see(words["cause.outcome.unavailable"]);
-  await see(words["cause.backup_slow"].replace("{location}", "/backup").replace("{lag_s}", "300"));
+  await see(words["cause.backup_behind"].replace("{location}", "/backup").replace("{lag_s}", "300"));
   assert.equal(await page.getByText("In English").count(), 0);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+  await end();
+});
+
+test("a problem of an unknown kind shows its detail, under a headline that isn't green", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await reportProblems(page, [
+    { kind: "unknown", is_failure: true, node: 2, values: { reason: "its fan has stopped" } },
+    { kind: "from_a_later_release", is_failure: true, node: null, description: "the room is too hot" },
+  ]);
+  await visit("");
+  await page.locator(".verdict.held", { hasText: words["verdict.partly"] }).waitFor();
+  await see("its fan has stopped");
+  await see("the room is too hot");
   await page.unrouteAll({ behavior: "ignoreErrors" });
   await end();
 });
@@ -1329,5 +1396,26 @@ test("without any node, the counts are unknown", async () => {
     await end();
   } finally {
     dev("restart");
+  }
+});
+
+test("three damaged replicas are reported, as by `jangbu cluster health`", async () => {
+  const restartAfter = (change) => {
+    dev("stop");
+    for (const state of globSync(join(CLUSTER, "**/group-0/state-*/"))) change(join(state, "DAMAGED"));
+    dev("start");
+  };
+  restartAfter((mark) => writeFileSync(mark, "Corruption: block checksum mismatch in 000012.sst"));
+  try {
+    assert.throws(() => asAdmin("cluster", "health"), { stdout: /block checksum mismatch/ });
+    const { page, words, visit, end } = await open(await serve("--port", "0"));
+    await visit("");
+    await page.locator(".verdict").waitFor();
+    assert.equal(await page.locator(".verdict.well").count(), 0);
+    const title = words["problem.state_damaged.title_many"].replace("{node}", "1, 2, 3");
+    await page.locator(".problem.bad", { hasText: title }).getByText("block checksum mismatch").waitFor();
+    await end();
+  } finally {
+    restartAfter((mark) => rmSync(mark, { force: true }));
   }
 });

@@ -37,23 +37,35 @@ export class Problem extends Error {
   }
 }
 
-/** Returns the JSON response of `/api/PATH`, or throws a `Problem`. Repeats the call while the server is busy. */
-export async function call(path, { method = "GET", json, signal } = {}) {
+/**
+ * Returns the JSON response of `/api/PATH`, or throws a `Problem`. Repeats the call while the server is busy. A server
+ * that hasn't responded within `timeoutMs` counts as unreachable.
+ */
+export async function call(path, { method = "GET", json, signal, timeoutMs } = {}) {
   const bearer = token || localStorage.getItem(LOCAL_TOKEN_KEY);
   const headers = bearer ? { authorization: `Bearer ${bearer}` } : {};
+  const signals = signal ? [signal] : [];
+  if (timeoutMs) signals.push(AbortSignal.timeout(timeoutMs));
   let response;
+  let body;
   try {
-    response = await fetch(`/api/${path}`, { method, headers, body: JSON.stringify(json), signal });
+    response = await fetch(`/api/${path}`, {
+      method,
+      headers,
+      body: JSON.stringify(json),
+      signal: AbortSignal.any(signals),
+    });
+    // An error may come from a proxy, and so may not be JSON.
+    body = response.ok ? await response.json() : await response.json().catch(() => ({}));
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new Problem("gone", "");
   }
-  const body = await response.json().catch(() => ({}));
   if (response.ok) return body;
   if (body.kind === "busy") {
     // This ledger is being summed for another tab, or for a cancelled request that the console hasn't dropped yet.
     await new Promise((resolve) => setTimeout(resolve, BUSY_PAUSE_MS));
-    return call(path, { method, json, signal });
+    return call(path, { method, json, signal, timeoutMs });
   }
   throw new Problem(body.kind ?? "error", body.message ?? response.statusText);
 }

@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./lit-html.js";
 import { currency, dateTime, duration, group, ledgerName, money, t } from "./format.js";
-import { reading, shown } from "./parts.js";
+import { reading, shownUnlessFailed } from "./parts.js";
 
 export function booksPage(page) {
   const count = reading(page, async () => ({ ...(await page.call("verify", { method: "POST" })), at: Date.now() }));
@@ -15,7 +15,7 @@ export function booksPage(page) {
         ${t(count.isBusy ? "books.counting" : "books.count")}
       </button>
     </p>
-    ${count.value || count.problem ? shown(count, view) : nothing}`;
+    ${count.value || count.problem ? shownUnlessFailed(count, view) : nothing}`;
 }
 
 /** Returns the CSS class and the message key of the headline. */

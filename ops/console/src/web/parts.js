@@ -57,6 +57,11 @@ export function shown(state, view) {
   return html`${problemText(state.problem)}${content}`;
 }
 
+/** Renders a state as `shown` does, but not the value of an earlier load after a failure. It is meant for verdicts. */
+export function shownUnlessFailed(state, view) {
+  return state.problem ? problemText(state.problem) : shown(state, view);
+}
+
 function waiting() {
   return html`<p class="quiet" role="status">${t("reading")}</p>`;
 }

@@ -7,14 +7,51 @@ import { reading, rich, shown } from "./parts.js";
 
 /** The pause between samples. Each costs every node a TLS handshake and its metrics (docs/operating/console.md). */
 const PAUSE_MS = 10_000;
-/** The pause before the second sample. A rate needs two samples that are at least this far apart (cluster.rs). */
-const FIRST_PAUSE_MS = 2000;
+/**
+ * The pause before the second sample, and during an outage, so that a recovery shows promptly. The console takes no new
+ * sample sooner than this (cluster.rs).
+ */
+const SHORT_PAUSE_MS = 2000;
+/** The time limit for a response. The console itself waits up to three times 2 s for an unreachable node. */
+const TIMEOUT_MS = 15_000;
+/** The age at which a status is no longer shown. It allows for a pause and two slow responses. */
+const AGE_MS_MAX = 30_000;
+const TICK_MS = 500;
 
 export function statusPage(page) {
-  const status = reading(page, () => page.call("status"));
-  status.load().then(() => setTimeout(() => page.repeat(status.load, PAUSE_MS), FIRST_PAUSE_MS));
-  return () => html`${status.problem || !status.value ? html`<h1>${t("menu.status")}</h1>` : nothing}
-    ${shown(status, view)}`;
+  let loadedAt = 0;
+  const status = reading(page, async () => {
+    const askedAt = Date.now();
+    try {
+      return { ...(await page.call("status", { timeoutMs: TIMEOUT_MS })), askedAt };
+    } finally {
+      loadedAt = Date.now();
+    }
+  });
+
+  // Timers are slow in a hidden tab and stop while the computer sleeps, so each tick reads the wall clock.
+  const tick = () => {
+    if (!status.isBusy && elapsedMs(loadedAt) >= pauseMs(status.value)) status.load();
+    page.update();
+  };
+  page.repeat(tick, TICK_MS);
+  document.addEventListener("visibilitychange", tick, { signal: page.signal });
+
+  return () => {
+    const isCurrent = status.value && !status.problem && elapsedMs(status.value.askedAt) < AGE_MS_MAX;
+    if (isCurrent) return view(status.value);
+    return html`<h1>${t("menu.status")}</h1>${shown({ problem: status.problem }, view)}`;
+  };
+}
+
+/** Returns the time since `timeMs`. If the clock was set back, the step counts as elapsed time. */
+function elapsedMs(timeMs) {
+  return Math.abs(Date.now() - timeMs);
+}
+
+function pauseMs(status) {
+  if (!status) return PAUSE_MS;
+  return !status.has_rates || verdict(status).style === "bad" ? SHORT_PAUSE_MS : PAUSE_MS;
 }
 
 /** Renders the cluster's status: the headline, its problems, four charts, the nodes, and the totals. */
@@ -78,9 +115,10 @@ function verdict(status) {
   if (status.wrong.some(({ kind }) => ["writes_failing", "locked_out"].includes(kind))) {
     return { style: "bad", key: "verdict.failing" };
   }
-  if (status.wrong.some((problem) => problem.critical)) return { style: "bad", key: "verdict.partly" };
-  if (status.quorum_margin > 0) return { style: "well", key: "verdict.well" };
-  return { style: "held", key: "verdict.at_risk" };
+  if (status.wrong.some((problem) => problem.is_critical)) return { style: "bad", key: "verdict.partly" };
+  if (status.quorum_margin <= 0) return { style: "held", key: "verdict.at_risk" };
+  if (status.wrong.some((problem) => problem.is_failure)) return { style: "held", key: "verdict.partly" };
+  return { style: "well", key: "verdict.well" };
 }
 
 /** Returns the sentence that says how many more voters may fail, or how many are missing for a quorum. */
@@ -101,33 +139,46 @@ function notices(problems) {
   return [...Map.groupBy(problems, (problem) => problem.kind).values()].map(notice);
 }
 
-/** Returns the detail for problems of one kind: the least that any node has left, or else each node's reason. */
+/** Returns the detail for problems of one kind: the least space that any node has left, or else each one's detail. */
 function commonDetail(problems) {
-  const causes = problems.flatMap((problem) => problem.causes ?? []);
-  if (causes.length) return causes.map(causeText).join(" ");
-  const details = new Set(problems.map((problem) => problem.detail));
-  if (details.size === 1) return problems[0].detail;
-  if (["disk_filling", "certificate_ends"].includes(problems[0].kind)) return Math.min(...details);
-  return problems.map(({ node, detail }) => `${detail} (${t("node")} ${node})`).join("; ");
+  const { kind, node } = problems[0];
+  const details = [...new Set(problems.map(detail))];
+  if (details.length === 1) return details[0];
+  if (kind === "disk_filling") return Math.min(...details);
+  // Causes are whole sentences.
+  if (hasMessage(`cause.${kind}`)) return details.join(" ");
+  if (node === null) return details.join("; ");
+  return problems.map((problem) => `${detail(problem)} (${t("node")} ${problem.node})`).join("; ");
 }
 
-/** Returns the sentences that explain a cause (causes.rs). A newer node may report an outcome that has no message. */
-function causeText(cause) {
-  if (cause.kind !== "writes_failing") return t(`cause.${cause.kind}`, cause);
-  const key = `cause.outcome.${cause.outcome}`;
-  return `${t("cause.writes_failing", cause)} ${t(hasMessage(key) ? key : "cause.outcome.other")}`;
+/** Returns the text or the number for `{detail}` in a problem's messages (ops/cluster/src/problems.rs). */
+function detail({ kind, values, description }) {
+  if (!values || !isKnown(kind)) return description;
+  if (kind === "writes_failing") {
+    // A newer node may report an outcome that has no message.
+    const key = `cause.outcome.${values.outcome}`;
+    return `${t("cause.writes_failing", values)} ${t(hasMessage(key) ? key : "cause.outcome.other")}`;
+  }
+  if (hasMessage(`cause.${kind}`)) return t(`cause.${kind}`, values);
+  return values.reason ?? values.amount ?? values.identity ?? description;
+}
+
+/** Returns whether this page has messages for a kind of problem. The console may have been upgraded since it loaded. */
+function isKnown(kind) {
+  return hasMessage(`problem.${kind}.title`);
 }
 
 function notice(problems) {
-  const { kind, page, critical } = problems[0];
+  const { kind, page, is_critical: isCritical } = problems[0];
+  const key = `problem.${isKnown(kind) ? kind : "other"}`;
   const affected = [...new Set(problems.map((problem) => problem.node))];
   const values = { node: affected.join(", "), detail: commonDetail(problems) };
-  const isPlural = affected.length > 1 && hasMessage(`problem.${kind}.title_many`);
+  const isPlural = affected.length > 1 && hasMessage(`${key}.title_many`);
   const link = html`<a href="/runbook/${page}">${t("runbook")}<span class="hidden">: ${page}</span></a>`;
-  return html`<section class="problem ${critical ? "bad" : ""}">
-    <h2>${t(`problem.${kind}.${isPlural ? "title_many" : "title"}`, values)}</h2>
-    <p>${rich(t(`problem.${kind}.effect`, values))}</p>
-    <p>${rich(t(`problem.${kind}.do`, values))} ${page ? link : nothing}</p>
+  return html`<section class="problem ${isCritical ? "bad" : ""}">
+    <h2>${t(`${key}.${isPlural ? "title_many" : "title"}`, values)}</h2>
+    <p>${rich(t(`${key}.effect`, values))}</p>
+    <p>${rich(t(`${key}.do`, values))} ${page ? link : nothing}</p>
   </section>`;
 }
 

@@ -18,7 +18,16 @@ import {
   validDate,
   zones,
 } from "./format.js";
-import { address, ALL_LEDGERS, chosenLedger, dateField, ignoredDates, ledgerChoice, reading, shown } from "./parts.js";
+import {
+  address,
+  ALL_LEDGERS,
+  chosenLedger,
+  dateField,
+  ignoredDates,
+  ledgerChoice,
+  reading,
+  shownUnlessFailed,
+} from "./parts.js";
 
 /** Returns the function that renders the page. The day defaults to yesterday, and only the button starts the sum. */
 export function trialBalancePage(page) {
@@ -66,7 +75,7 @@ export function trialBalancePage(page) {
         <button class="primary" ?disabled=${sums.isBusy}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
       </p>
     </form>
-    ${sums.value || sums.problem ? shown(sums, (value) => view(value, ledger, Boolean(at))) : nothing}
+    ${sums.value || sums.problem ? shownUnlessFailed(sums, (value) => view(value, ledger, Boolean(at))) : nothing}
     <p class="quiet">${zones(ledger)}</p>`;
 }
 
