@@ -8,7 +8,8 @@
 //! * Access is denied by default. If an RPC isn't listed in `operations.rs` or in this file, nobody can call it.
 //! * A call is authorized before its message is read. The contents of a write may require further roles or access to
 //!   particular ledgers, so a write is checked again once it is decoded. A call that fails either check has no effect.
-//! * Without TLS, callers can't be authenticated, and every caller may do everything: see `tls.mode` in `config.rs`.
+//! * Without TLS, callers can't be authenticated, and every caller may do everything: see `tls.mode` in
+//!   `config/tls.rs`.
 //!
 //! Not here: whether a certificate or a token is valid (`credentials.rs`), reading them from a call
 //! (`api/authentication.rs`).

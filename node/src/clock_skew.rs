@@ -8,7 +8,7 @@
 //! * If a majority (including this node) agrees with this node's clock, the clock is *confirmed*, and log time follows
 //!   it (`log_time.rs`).
 //! * If a majority agrees on a different time, this node's clock is *wrong*. If the node is the leader, it steps down
-//!   (`group/step_down.rs`).
+//!   (`leadership/policy.rs`).
 //! * If too few nodes respond, or their clocks all differ, there is no verdict. Log time then advances with the node's
 //!   monotonic clock.
 //!
@@ -26,17 +26,20 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use jangbu_raft_store::panics::poisoned;
-use tokio::sync::watch;
 
 use crate::{
     environment::Clock,
     log_time::{LogTime, Moment},
     metrics::Metrics,
+    status::quorum,
     trusted_clock::TrustedClock,
 };
 
@@ -49,7 +52,7 @@ pub struct ClockSkew {
     log_time: Mutex<LogTime>,
     /// The time that the majority agrees on. It is set only while this node's clock is wrong.
     majority_time: Mutex<Option<Moment>>,
-    is_wrong: watch::Sender<bool>,
+    is_wrong: AtomicBool,
 }
 
 impl ClockSkew {
@@ -60,7 +63,7 @@ impl ClockSkew {
             max,
             log_time: Mutex::default(),
             majority_time: Mutex::default(),
-            is_wrong: watch::Sender::new(false),
+            is_wrong: AtomicBool::new(false),
         }
     }
 
@@ -113,10 +116,7 @@ impl ClockSkew {
         }
 
         let is_wrong = majority_offset_ns.is_some();
-        let changed = self.is_wrong.send_if_modified(|published| {
-            let was_wrong = std::mem::replace(published, is_wrong);
-            was_wrong != is_wrong
-        });
+        let changed = self.is_wrong.swap(is_wrong, Ordering::Relaxed) != is_wrong;
         self.metrics.clock_skew_exceeded.set(is_wrong.into());
         match majority_offset_ns {
             Some(offset_ns) if changed => tracing::error!(
@@ -130,12 +130,7 @@ impl ClockSkew {
     }
 
     pub fn is_wrong(&self) -> bool {
-        *self.is_wrong.borrow()
-    }
-
-    /// Returns a receiver whose value is true while this node's clock is wrong.
-    pub fn watch(&self) -> watch::Receiver<bool> {
-        self.is_wrong.subscribe()
+        self.is_wrong.load(Ordering::Relaxed)
     }
 
     /// Returns whether a majority has agreed with this node's clock since the process started.
@@ -146,7 +141,7 @@ impl ClockSkew {
     /// Returns the log time for a new entry, or `None` if this node's clock is wrong and was never confirmed.
     pub fn timestamp(&self) -> Option<u64> {
         let log_time = self.log_time();
-        let is_known = log_time.is_confirmed() || !*self.is_wrong.borrow();
+        let is_known = log_time.is_confirmed() || !self.is_wrong();
         if is_known { Some(log_time.now(self.read())) } else { None }
     }
 
@@ -176,7 +171,7 @@ impl ClockSkew {
 /// Returns whether this node and the peers whose clocks are within `max` of its own form a majority.
 fn is_confirmed_by(offsets: &[i128], members: usize, max: i128) -> bool {
     let near = offsets.iter().filter(|offset| offset.abs() <= max).count();
-    members > 0 && near + 1 > members / 2
+    members > 0 && near + 1 >= quorum::majority(members)
 }
 
 /// Looks for a majority whose clocks are within `max` of each other, and all further than `max` from this node's clock.
@@ -184,7 +179,7 @@ fn is_confirmed_by(offsets: &[i128], members: usize, max: i128) -> bool {
 fn contradicted_by(offsets: &[i128], members: usize, max: i128) -> Option<i128> {
     let mut sorted = offsets.to_vec();
     sorted.sort_unstable();
-    let majority = members / 2 + 1;
+    let majority = quorum::majority(members);
     for window in sorted.windows(majority) {
         let lowest = window[0];
         let highest = window[majority - 1];
@@ -239,7 +234,7 @@ mod tests {
         let is_wrong = |own: i128, peers: &[i128]| {
             let clock = Moment { time_ns: Still.wall_ns() + own as u64, uptime_ns: 0 };
             clock_skew.judge(clock, &(2..).zip(peers.iter().map(|peer| peer - own)).collect(), 3);
-            *clock_skew.watch().borrow()
+            clock_skew.is_wrong()
         };
         assert!(!is_wrong(HOUR, &[0]), "no majority has contradicted it");
         assert!(is_wrong(HOUR, &[0, 0]) && is_wrong(HOUR, &[0]) && is_wrong(HOUR, &[]));

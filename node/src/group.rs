@@ -8,36 +8,31 @@
 pub mod administration;
 pub mod applied_index;
 pub mod backup_lag;
-pub mod campaigns;
-pub mod condition;
 pub mod declarations;
 pub mod digests;
 pub mod disk_space;
 pub mod expiry;
-pub mod fast_failover;
-pub mod lag;
-pub mod leader_check;
 pub mod leadership;
 pub mod log_readers;
 pub mod log_time_ahead;
 pub mod membership;
+mod observation;
 pub mod pending_recovery;
-pub mod probe;
 pub mod quotas;
 pub mod read_index;
 pub mod scrubber;
-pub mod slow_leader;
 pub mod snapshot_schedule;
-pub mod step_down;
 pub mod stop_notice;
 pub mod verification;
-pub mod voter_positions;
-pub mod watchdog;
 pub mod write;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use jangbu_raft_store::{Fatal, LogStats, LogStore, Raft, Repair, StateReader, Store, StoreError};
+use jangbu_proto::cluster::v1::ContinuousBackup;
+use jangbu_raft_store::{Fatal, LogStats, LogStore, Raft, RecentMean, Repair, StateReader, Store, StoreError};
 use openraft::{Config, SnapshotPolicy};
 use tokio::{
     sync::{mpsc, watch},
@@ -51,29 +46,23 @@ use crate::{
         administration::Administration,
         applied_index::AppliedIndex,
         backup_lag::BackupLag,
-        campaigns::Campaigns,
-        condition::Condition,
         digests::Digests,
         disk_space::DiskSpace,
         expiry::Expiry,
-        leader_check::LeaderCheck,
         leadership::Leadership,
         log_time_ahead::LogTimeAhead,
         membership::Membership,
         pending_recovery::RecoveryGuard,
-        probe::Prober,
         quotas::QuotaCheck,
         read_index::Reader,
-        slow_leader::SlowLeaderCheck,
         snapshot_schedule::SnapshotSchedule,
-        step_down::StepDown,
         stop_notice::NoticeHandler,
-        watchdog::Watchdog,
         write::{batcher::Batcher, proposer::Proposer},
     },
     outcomes::Outcomes,
     peers::{Common, PeerNotice, envelope::EnvelopeCheck, network::Network, snapshot_receiver::SnapshotReception},
     process::Process,
+    status::members::Members,
 };
 
 /// The most entries that are sent to a peer in one message. The log store limits their bytes.
@@ -90,6 +79,7 @@ const WRITE_COMMITTED_EVERY: Duration = Duration::from_millis(250);
 pub const CHECK_FILES_EVERY: Duration = Duration::from_secs(1);
 
 pub struct Group {
+    pub process: Arc<Process>,
     pub raft: Raft,
     pub log: LogStore,
     pub log_stats: LogStats,
@@ -99,8 +89,10 @@ pub struct Group {
     pub fatal: Fatal,
     pub leadership: watch::Receiver<Leadership>,
     pub applied: AppliedIndex,
-    pub condition: Arc<Condition>,
-    pub prober: Arc<Prober>,
+    /// The mean time in which recent entries were applied.
+    pub apply_time: Arc<RecentMean>,
+    pub members: Members,
+    history: Mutex<observation::History>,
     pub batcher: Batcher,
     pub reader: Arc<Reader>,
     pub quotas: Arc<QuotaCheck>,
@@ -138,7 +130,8 @@ impl Group {
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone(), log_stats.clone());
         let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
-        let disk_space = Arc::new(DiskSpace::new(process, state.clone()));
+        let members = Members::default();
+        let disk_space = Arc::new(DiskSpace::new(process, state.clone(), members.clone()));
         let backup_lag = Arc::new(BackupLag::new(log.clone(), state.clone(), applied.clone()));
         let outcomes = Arc::new(Outcomes::new(process, state.clone()));
         let log_time_ahead = Arc::new(LogTimeAhead::new(process, state.clone()));
@@ -169,6 +162,7 @@ impl Group {
             applied.clone(),
             disk_space.clone(),
             peers,
+            members.clone(),
         );
         let envelope_check = EnvelopeCheck::new(&peers.common, raft.clone(), state.clone(), process.end.clone());
         let envelope_check = Arc::new(envelope_check);
@@ -183,9 +177,8 @@ impl Group {
             limit: peers.common.timings.snapshot_progress_timeout,
             one_at_a_time: Default::default(),
         };
-        let condition = Arc::new(Condition::new(process.clone(), log_stats.clone(), state.damage()));
-        let prober = Prober { raft: raft.clone(), peers: peers.clone(), log: log_stats.clone(), apply_time };
         let group = Self {
+            process: process.clone(),
             raft,
             log,
             log_stats,
@@ -194,8 +187,9 @@ impl Group {
             fatal,
             leadership,
             applied,
-            condition,
-            prober: Arc::new(prober),
+            apply_time,
+            members,
+            history: Mutex::default(),
             batcher,
             reader,
             quotas,
@@ -211,7 +205,6 @@ impl Group {
             snapshot_reception: Arc::new(snapshot_reception),
         };
         group.start_upkeep(process, proposer, notices);
-        group.start_failover(process);
         Ok(group)
     }
 
@@ -233,7 +226,7 @@ impl Group {
             clock_skew: process.clock_skew.clone(),
             metrics: metrics.clone(),
             disk_space: self.disk_space.clone(),
-            voter_positions: self.snapshots.voter_positions.clone(),
+            members: self.members.clone(),
             every: Duration::from_millis(config.storage.digest_interval_ms),
         };
         let notice_handler = NoticeHandler {
@@ -261,58 +254,9 @@ impl Group {
         background.spawn(check_files(self.log.clone()));
     }
 
-    /// Starts the tasks that replace a leader which has failed, or which holds the cluster back.
-    fn start_failover(&self, process: &Process) {
-        let Process { config, peers, background, .. } = process;
-        let watchdog = Watchdog {
-            raft: self.raft.clone(),
-            log: self.log_stats.clone(),
-            reader: self.reader.clone(),
-            peers: peers.clone(),
-            condition: self.condition.clone(),
-        };
-        let leader_check = LeaderCheck {
-            raft: self.raft.clone(),
-            peers: peers.clone(),
-            log: self.log_stats.clone(),
-            applied: self.applied.clone(),
-            condition: self.condition.clone(),
-            leadership: self.leadership.clone(),
-            should_step_down: watch::Sender::new(false),
-        };
-        let slow_leader_check = SlowLeaderCheck {
-            raft: self.raft.clone(),
-            peers: peers.clone(),
-            prober: self.prober.clone(),
-            applied: self.applied.clone(),
-            condition: self.condition.clone(),
-            membership: self.membership.clone(),
-            leadership: self.leadership.clone(),
-        };
-        let step_down = StepDown {
-            avoids_leadership: config.avoid_leadership,
-            clock_is_wrong: process.clock_skew.watch(),
-            holds_cluster_back: leader_check.should_step_down.subscribe(),
-            damage: self.state.damage(),
-            draining: process.draining.subscribe(),
-            condition: self.condition.clone(),
-            membership: self.membership.clone(),
-            leadership: self.leadership.clone(),
-        };
-        let campaigns = Campaigns {
-            raft: self.raft.clone(),
-            log: self.log_stats.clone(),
-            peers: peers.clone(),
-            condition: self.condition.clone(),
-            entropy: process.environment.entropy.clone(),
-            timings: peers.common.timings.clone(),
-        };
-        background.spawn(watchdog.run());
-        background.spawn(leader_check.run());
-        background.spawn(slow_leader_check.run());
-        background.spawn(step_down.run());
-        background.spawn(campaigns.run());
-        background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), config.avoid_leadership));
+    /// Returns what this node knows of each continuous backup.
+    pub fn continuous_backups(&self) -> Vec<ContinuousBackup> {
+        self.backup_lag.continuous(self.process.clock_skew.reach(self.state.head().last_timestamp))
     }
 
     /// Takes a snapshot for a backup or a peer, and returns its index. Fails as soon as the state is known to be

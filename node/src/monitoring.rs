@@ -17,7 +17,9 @@
 //!   load again.
 //! * `/livez` never depends on other nodes, because restarting nodes after a loss of quorum makes the outage worse.
 //! * Callers aren't authenticated, so connections are limited in number and duration. At the limit, the node closes an
-//!   old connection to make room for a new one (`config.rs`).
+//!   old connection to make room for a new one (`config/ports.rs`).
+
+mod readings;
 
 use std::{
     fmt::Display,
@@ -37,13 +39,17 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::health::{Check, Health};
+use crate::{group::Group, status::health::REQUIREMENTS};
 
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
 /// The least time between two scrapes. Metrics are encoded on Raft's threads, which scrapes must not keep busy.
 pub(crate) const SCRAPE_PAUSE: Duration = Duration::from_millis(10);
+
+/// How long the read of `/readyz` may take: longer than an election on one machine or in a metropolis and than a read
+/// under overload, shorter than the timeouts of most load balancers.
+pub const PROOF_LIMIT: Duration = Duration::from_secs(2);
 
 /// The open monitoring port. Dropping it closes the port.
 pub struct MonitoringPort {
@@ -65,16 +71,16 @@ impl MonitoringPort {
         Self { address, monitoring, _server: AbortOnDropHandle::new(server) }
     }
 
-    /// Reports `health` from now on, or that the node is loading its state if it is `None`.
-    pub fn report(&self, health: Option<Arc<Health>>) {
-        *self.monitoring.health.write().unwrap_or_else(poisoned) = health;
+    /// Reports on `group` from now on, or that the node is loading its state if it is `None`.
+    pub fn report(&self, group: Option<Arc<Group>>) {
+        *self.monitoring.group.write().unwrap_or_else(poisoned) = group;
     }
 }
 
 #[derive(Default)]
 struct Monitoring {
-    /// The node's health, or `None` while the node loads its state.
-    health: RwLock<Option<Arc<Health>>>,
+    /// The node's group, or `None` while the node loads its state.
+    group: RwLock<Option<Arc<Group>>>,
     scrapes: Mutex<RateLimiter>,
 }
 
@@ -94,25 +100,25 @@ impl Monitoring {
         }
 
         let is_verbose = query.split('&').any(|parameter| parameter.split('=').next() == Some("verbose"));
-        let health = self.health.read().unwrap_or_else(poisoned).clone();
-        let (status, text) = match (path, &health) {
+        let group = self.group.read().unwrap_or_else(poisoned).clone();
+        let (status, text) = match (path, &group) {
             ("/livez", _) => (StatusCode::OK, "ok\n".to_owned()),
             (_, None) => verdict("not ready", Some("it is loading its state")),
-            ("/metrics", Some(health)) => return response(StatusCode::OK, METRICS_TYPE, self.scrape(health).await),
-            ("/readyz", Some(health)) => ready(health, is_verbose).await,
-            ("/readyz/payments", Some(health)) => verdict("payments fail", health.payments_fail_because()),
-            ("/readyz/stale", Some(health)) => verdict("not ready", health.stale_reads_fail_because()),
+            ("/metrics", Some(group)) => return response(StatusCode::OK, METRICS_TYPE, self.scrape(group).await),
+            ("/readyz", Some(group)) => ready(group, is_verbose).await,
+            ("/readyz/payments", Some(group)) => verdict("payments fail", group.status().payments_fail_because()),
+            ("/readyz/stale", Some(group)) => verdict("not ready", group.status().stale_reads_fail_because()),
             _ => (StatusCode::NOT_FOUND, String::new()),
         };
         response(status, TEXT_TYPE, text)
     }
 
-    async fn scrape(&self, health: &Health) -> String {
+    async fn scrape(&self, group: &Group) -> String {
         let mut scrapes = self.scrapes.lock().await;
         if let Err(delay) = scrapes.check(Instant::now(), Duration::ZERO) {
             sleep(delay).await;
         }
-        let text = health.process.metrics.encode(health.readings());
+        let text = group.process.metrics.encode(readings::collect(group));
         scrapes.charge(Instant::now(), SCRAPE_PAUSE);
         text
     }
@@ -126,34 +132,66 @@ fn response(status: StatusCode, content_type: &'static str, text: String) -> Res
 }
 
 /// Answers `/readyz`: runs all checks, and reports the first failure. Blocks on a quorum.
-async fn ready(health: &Health, is_verbose: bool) -> (StatusCode, String) {
-    let checks = health.check().await;
-    let mut because = checks.iter().find_map(|check| check.outcome.clone().err());
+async fn ready(group: &Group, is_verbose: bool) -> (StatusCode, String) {
+    let checks = check(group).await;
+    let mut because = checks.iter().find_map(|check| check.fails_because.clone());
     if let Some(because) = &mut because
-        && health.group.snapshot_reception.is_in_progress()
+        && group.snapshot_reception.is_in_progress()
     {
         because.push_str("; it is receiving or loading a snapshot");
     }
     let (status, mut text) = verdict("not ready", because);
     if is_verbose {
-        text += &readiness_details(health, &checks);
+        text += &readiness_details(group, &checks);
     }
     (status, text)
 }
 
-/// Returns the lines that `/readyz?verbose` adds: each check, the warnings, and this node's position in the log.
-fn readiness_details(health: &Health, checks: &[Check]) -> String {
+/// One check of `/readyz`, and its result.
+struct Check {
+    name: &'static str,
+    fails_because: Option<String>,
+    took: Duration,
+}
+
+/// Checks each requirement of readiness, and then performs a linearizable read. Blocks on a quorum.
+async fn check(group: &Group) -> Vec<Check> {
+    let status = group.status();
+    let mut checks = Vec::new();
+    let mut read_can_succeed = true;
+    for requirement in REQUIREMENTS {
+        let began = Instant::now();
+        let fails_because = (requirement.fails_because)(&status);
+        if fails_because.is_some() && requirement.is_needed_for_any_read {
+            read_can_succeed = false;
+        }
+        checks.push(Check { name: requirement.name, fails_because, took: began.elapsed() });
+    }
+
+    let began = Instant::now();
+    let fails_because = if read_can_succeed {
+        group.reader.check(began + PROOF_LIMIT).await.err().map(|error| error.to_string())
+    } else {
+        Some("not tried".into())
+    };
+    checks.push(Check { name: "read", fails_because, took: began.elapsed() });
+    checks
+}
+
+/// Returns the lines that `/readyz?verbose` adds: each check, the problems, and this node's position in the log.
+fn readiness_details(group: &Group, checks: &[Check]) -> String {
+    let status = group.status();
     let mut text: String = checks.iter().map(check_line).collect();
-    match health.payments_fail_because() {
+    match status.payments_fail_because() {
         None => text += "[+] payments\n",
         Some(because) => text += &format!("[-] payments: {because}\n"),
     }
-    for warning in health.warnings() {
-        text += &format!("[!] {warning}\n");
+    for problem in status.problems() {
+        text += &format!("[!] {}\n", problem.detail);
     }
 
-    let now = health.readings();
-    text += &format!("role: {}\n", health.role());
+    let now = readings::collect(group);
+    text += &format!("role: {}\n", status.role());
     text += &format!("term: {}\napplied: {}\nlast log: {}\n", now.term, now.applied_index, now.last_log_index);
     text += &format!("log time ahead of the clocks: {:.1?}\n", now.log_time_ahead);
     match now.staleness {
@@ -174,8 +212,8 @@ fn verdict(failure: &str, because: Option<impl Display>) -> (StatusCode, String)
 /// Formats a check as `[+] leader 0.004 ms` or `[-] leader 0.004 ms: no leader is known`.
 fn check_line(check: &Check) -> String {
     let took_ms = check.took.as_secs_f64() * 1_000.0;
-    match &check.outcome {
-        Ok(()) => format!("[+] {} {took_ms:.3} ms\n", check.name),
-        Err(because) => format!("[-] {} {took_ms:.3} ms: {because}\n", check.name),
+    match &check.fails_because {
+        None => format!("[+] {} {took_ms:.3} ms\n", check.name),
+        Some(because) => format!("[-] {} {took_ms:.3} ms: {because}\n", check.name),
     }
 }

@@ -55,6 +55,7 @@ use crate::{
     error::NodeError,
     group::{CHECK_FILES_EVERY, Group, scrubber::Scrubber, stop_notice},
     identity::Identity,
+    leadership,
     loading::log_while_loading,
     monitoring::MonitoringPort,
     peers::{GROUP, NOTICES_MAX, PeerNotice},
@@ -213,6 +214,8 @@ impl Node {
                 return Ok(Opened::NeedsRepair { setup, damage });
             }
         };
+        leadership::start(&group);
+        process.background.spawn(group.clone().log_changes());
         process.background.spawn(Scrubber { process: process.clone(), group: group.clone() }.run());
         process.background.spawn(repair::repair_when_damaged(process.clone(), group.clone()));
         process.background.spawn(repair::confirm_copied_state(process.clone(), group.clone()));

@@ -4,6 +4,7 @@
 //! network                      implements openraft's network traits
 //! append, heartbeat            send entries and heartbeats
 //! snapshot_sender, _receiver   transfer snapshots to a replica that is too far behind to catch up from the log
+//! conditions                   asks the voters whether they are fit to lead
 //! envelope                     checks the identities of both ends of each call
 //! convert, errors              convert between openraft's types and messages, and map errors
 //! link_health                  extends timeouts on a slow link, and tracks failed calls to the leader
@@ -17,7 +18,7 @@
 //! There are three connections per peer, so that a vote or a heartbeat never waits behind bulk data:
 //! * `append` carries log entries from the leader to a follower, or forwarded requests from a follower to the leader.
 //! * `control` carries small messages, such as votes and heartbeats.
-//! * `snapshot` carries snapshots and bandwidth probes (`group/probe.rs`).
+//! * `snapshot` carries snapshots and bandwidth probes (`leadership/probe.rs`).
 //!
 //! Invariants
 //! * With TLS, the node at the other end has proved that it is the intended node.
@@ -29,6 +30,7 @@
 //! Not here: the services that peers call (`api/peer.rs`), HTTP/2, keepalives and reconnecting (`transport`).
 
 pub mod append;
+pub mod conditions;
 pub mod convert;
 pub mod envelope;
 pub mod errors;
@@ -132,7 +134,7 @@ pub struct Common {
     /// lost (`group/snapshot_schedule.rs`).
     pub urgent_purge_index: AtomicU64,
     /// Whether this leader has stopped sending entries, heartbeats and snapshots, so that another node is elected
-    /// (`group/watchdog.rs`).
+    /// (`leadership/policy.rs`).
     pub is_silent: AtomicBool,
     /// This is notified whenever a connection to the peer port ends, which may mean that the leader's process ended.
     pub connection_ended: Arc<Notify>,

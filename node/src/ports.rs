@@ -35,7 +35,6 @@ use crate::{
     environment::Environment,
     error::NodeError,
     group::{Group, verification::Verifier},
-    health::Health,
     limits::concurrency::ClientPort,
     monitoring::MonitoringPort,
     oidc::Oidc,
@@ -45,7 +44,7 @@ use crate::{
     tls::TlsIdentity,
 };
 
-/// How often gRPC's health service is updated from [`Health`].
+/// How often gRPC's health service is updated from the node's status.
 const HEALTH_EVERY: Duration = Duration::from_millis(100);
 
 /// How long a read replica keeps a client's connection. A new read replica gets its share of the clients in this time.
@@ -151,11 +150,9 @@ impl Listeners {
         group: &Arc<Group>,
         monitoring: Option<&MonitoringPort>,
     ) -> Result<(), NodeError> {
-        let health = Arc::new(Health { process: process.clone(), group: group.clone() });
         let operator = OperatorServer::new(OperatorApi {
             process: process.clone(),
             group: group.clone(),
-            health: health.clone(),
             backup: BackupApi::new(process.clone(), group.clone()),
             verifier: Arc::new(Verifier::new(group.state.clone())),
             metrics_port: monitoring.map_or(0, |monitoring| port_of(&monitoring.address)),
@@ -166,7 +163,7 @@ impl Listeners {
             identity: process.identity.clone(),
             outcomes: group.outcomes.clone(),
         });
-        let client = client_server(process, group, gate.clone(), health.clone(), operator.clone()).await?;
+        let client = client_server(process, group, gate.clone(), operator.clone()).await?;
         let peer = peer_server(process, group, operator);
 
         spawn_peer_port(process, group, peer, self.peer);
@@ -177,7 +174,7 @@ impl Listeners {
             spawn_api_port(process, api, listener);
         }
         if let Some(monitoring) = monitoring {
-            monitoring.report(Some(health));
+            monitoring.report(Some(group.clone()));
         }
         Ok(())
     }
@@ -263,15 +260,14 @@ async fn client_server(
     process: &Arc<Process>,
     group: &Arc<Group>,
     gate: Arc<ClientGate>,
-    health: Arc<Health>,
     operator: OperatorServer<OperatorApi>,
 ) -> Result<Server, NodeError> {
     let (reporter, health_service) = health_reporter();
     // A new reporter says "serving", so the true status must be set before the port is served.
-    let reported = report(&reporter, &health, None).await;
+    let reported = report(&reporter, group, None).await;
     // Operators are answered also without a quorum.
     reporter.set_service_status("cluster.v1.Operator", ServingStatus::Serving).await;
-    process.background.spawn(report_health(reporter, health, reported));
+    process.background.spawn(report_health(reporter, group.clone(), reported));
 
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(CLIENT_API_DESCRIPTORS)
@@ -300,19 +296,19 @@ fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorSer
 }
 
 /// Keeps gRPC's health service up to date, which load balancers ask.
-async fn report_health(reporter: HealthReporter, health: Arc<Health>, mut reported: ServingStatus) {
+async fn report_health(reporter: HealthReporter, group: Arc<Group>, mut reported: ServingStatus) {
     let mut ticks = interval(HEALTH_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        reported = report(&reporter, &health, Some(reported)).await;
+        reported = report(&reporter, &group, Some(reported)).await;
     }
 }
 
 /// Returns the current serving status. Reports it only if it differs from `before`, because each report is sent to
 /// every client that watches.
-async fn report(reporter: &HealthReporter, health: &Health, before: Option<ServingStatus>) -> ServingStatus {
-    let status = match health.not_ready_because() {
+async fn report(reporter: &HealthReporter, group: &Group, before: Option<ServingStatus>) -> ServingStatus {
+    let status = match group.status().not_ready_because() {
         None => ServingStatus::Serving,
         Some(_) => ServingStatus::NotServing,
     };

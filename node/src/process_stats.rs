@@ -3,7 +3,7 @@
 //! Invariants
 //! * A statistic that can't be read stays 0 and doesn't affect the others.
 //!
-//! Not here: the node's own statistics (`health.rs`).
+//! Not here: the node's own statistics (`monitoring/readings.rs`).
 
 use std::{fs, path::Path};
 

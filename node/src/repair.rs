@@ -48,6 +48,7 @@ use crate::{
     group::{Group, digests, log_readers::LogReaders},
     peers::Purpose,
     process::Process,
+    status::quorum,
 };
 
 /// A node that finds damage after this many recent repairs has a failing disk. It stops unless the quorum needs it.
@@ -196,7 +197,8 @@ async fn report_outdated_membership(process: &Process, view: &View) {
 
     let is_newer = newest.membership.as_ref().map(|id| id.index) > known_index;
     let remaining_count = known.iter().filter(|id| newest.voter_ids.contains(id)).count();
-    if is_newer && remaining_count < known.len() && remaining_count <= view.membership.voter_ids().count() / 2 {
+    let has_majority = remaining_count >= quorum::majority(view.membership.voter_ids().count());
+    if is_newer && remaining_count < known.len() && !has_majority {
         let voters = newest.voter_ids;
         tracing::error!(?known, ?voters, "the state is damaged, and its membership is outdated, so {ADVICE}");
     }

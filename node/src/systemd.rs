@@ -11,7 +11,7 @@
 //! Invariants
 //! * Sending never blocks. If the socket's buffer is full, the datagram is dropped.
 //!
-//! Not here: readiness for clients (`health.rs`). A node sends `READY=1` even if it can't reach a quorum.
+//! Not here: readiness for clients (`status/health.rs`). A node sends `READY=1` even if it can't reach a quorum.
 
 use std::{
     env, io,

@@ -20,7 +20,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use jangbu_proto::{identity::Identity, phrases::RELOAD_WARNING};
+use jangbu_proto::{
+    cluster::v1::{Problem, ProblemKind},
+    identity::Identity,
+};
 use jangbu_transport::{ClientAuth, OwnName, RejectedHandshake, TlsCredentials, TlsFileError, TlsTransport, Transport};
 use tokio::{
     sync::broadcast,
@@ -93,14 +96,6 @@ impl TlsIdentity {
         self.client.rejected_handshakes()
     }
 
-    /// Returns a warning for each port whose files have changed, but can't be used.
-    pub fn reload_warnings(&self) -> impl Iterator<Item = String> {
-        self.ports().into_iter().filter_map(|(listener, credentials)| {
-            let error = credentials.reload_error()?;
-            Some(format!("{RELOAD_WARNING} its TLS files for {listener} ({error}); correct them before it restarts"))
-        })
-    }
-
     fn ports(&self) -> [(&'static str, &TlsCredentials); 2] {
         [(CLIENTS, &self.client), (PEERS, &self.peer)]
     }
@@ -146,8 +141,29 @@ fn names_read_replica(peer: &TlsFiles) -> Result<bool, NodeError> {
     Ok(credentials.own().is_some_and(|own| matches!(own.identity, Ok(Identity::Replica { .. }))))
 }
 
+/// Returns a problem for each certificate whose renewal is overdue, and for each changed file that can't be used.
+pub fn problems(tls: Option<&TlsIdentity>, metrics: &Metrics, clock: &dyn Clock) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut report = |kind: ProblemKind, detail: String| problems.push(Problem { kind: kind.into(), detail });
+    if tls.is_some() {
+        expiry_warnings(metrics, clock).for_each(|detail| report(ProblemKind::CertificateExpiring, detail));
+    }
+    for (listener, credentials) in tls.iter().flat_map(|tls| tls.ports()) {
+        if let Some(error) = credentials.reload_error() {
+            let detail =
+                format!("it failed to load its TLS files for {listener} ({error}); correct them before it restarts");
+            report(ProblemKind::ReloadFailed, detail);
+        }
+    }
+    if metrics.oidc_key_files_unusable.get() > 0 {
+        let detail = "it failed to load the keys_file of an OIDC provider; its log says why";
+        report(ProblemKind::ReloadFailed, detail.into());
+    }
+    problems
+}
+
 /// Returns a warning for each certificate in use whose renewal is overdue.
-pub fn expiry_warnings(metrics: &Metrics, clock: &dyn Clock) -> impl Iterator<Item = String> {
+fn expiry_warnings(metrics: &Metrics, clock: &dyn Clock) -> impl Iterator<Item = String> {
     let now_s = Duration::from_nanos(clock.wall_ns()).as_secs() as i64;
     [CLIENTS, PEERS].into_iter().filter_map(move |listener| {
         let left_s = metrics.overdue_certificate_expiry_s(listener)? - now_s;

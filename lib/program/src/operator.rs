@@ -333,7 +333,7 @@ impl Operator {
 }
 
 /// What to do at a node that can't check the caller's token.
-pub const USE_A_CERTIFICATE: &str = "use a certificate (--cert and --key), or start nodes until there is a quorum";
+const USE_A_CERTIFICATE: &str = "use a certificate (--cert and --key), or start nodes until there is a quorum";
 
 /// Converts an error of the call `Status`, like [`failure`]. That call needs no quorum, so `NOT_READY` means a token
 /// that the node doesn't know yet.

@@ -31,7 +31,6 @@ use crate::{
     authorization::Authorization,
     error::{CallError, identity_suspended},
     group::{Group, administration::Actor, leadership::Route, read_index::check_has_state, verification::Verifier},
-    health::Health,
     peers::{Link, Purpose, envelope},
     process::Process,
     repair::recent_repairs_count,
@@ -41,7 +40,6 @@ use crate::{
 pub struct OperatorApi {
     pub process: Arc<Process>,
     pub group: Arc<Group>,
-    pub health: Arc<Health>,
     pub backup: BackupApi,
     pub verifier: Arc<Verifier>,
     /// This node's monitoring port, or 0 if it has none.
@@ -81,14 +79,16 @@ impl Operator for OperatorApi {
         let metrics = self.group.raft.metrics().borrow_watched().clone();
         let applied = self.group.state.applied();
         let head = self.group.state.head();
-        let not_ready = self.health.not_ready_because();
+        let local = self.group.status();
+        let not_ready = local.not_ready_because();
+        let problems = local.problems();
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);
         let caller = valid_authorization_of(&request)?;
         let mut status = v1::StatusReply {
             node: Some(convert::node_to_wire(self.process.identity.node_id, &self.process.identity.info)),
             cluster_id: self.cluster_id(),
             version: env!("CARGO_PKG_VERSION").into(),
-            role: self.health.role().into(),
+            role: local.role().into(),
             term: metrics.current_term,
             leader_id: metrics.current_leader.unwrap_or(0),
             last_log_index: metrics.last_log_index.unwrap_or(0),
@@ -107,24 +107,26 @@ impl Operator for OperatorApi {
             pendings_open_count: head.pendings_open,
             cluster_version: self.group.state.version(),
             cluster_version_max: self.process.config.limits.cluster_version_max,
-            draining: *self.process.draining.borrow(),
-            payments_fail_because: self.health.payments_fail_because().unwrap_or_default(),
-            warnings: self.health.warnings(),
+            draining: local.is_draining,
+            payments_fail_because: local.payments_fail_because().unwrap_or_default(),
+            warnings: problems.iter().map(|problem| problem.detail.clone()).collect(),
+            problems,
             log_time_ahead_ms: self.process.clock_skew.log_time_ahead().as_millis() as u64,
             is_log_time_acknowledged: self.group.log_time_ahead.is_acknowledged(),
             log_time_ns: self.process.clock_skew.timestamp().map_or(0, |now| now.max(applied.timestamp)),
             clock_jump_ms: self.process.clock.jump().as_millis() as u64,
             metrics_port: self.metrics_port.into(),
             highest_node_id: self.group.state.highest_node_id(),
-            state_damage: self.group.state.damage().borrow().clone().unwrap_or_default(),
+            state_damage: local.storage.damage.as_ref().map(ToString::to_string).unwrap_or_default(),
             recent_repairs_count: recent_repairs_count(&self.process, &self.group.repair) as u32,
-            is_disk_stalled: self.health.disk_hangs_for().is_some(),
+            is_disk_stalled: local.is_disk_stalled(),
             predecessor_cluster_ids: self.process.identity.predecessor_ids(),
             suspension: Some(self.group.state.read_suspension(Suspension::to_wire)),
             write_windows: self.group.outcomes.write_windows(),
+            write_seconds: self.group.outcomes.write_seconds(),
             lockouts: self.group.outcomes.locked_out(),
             expiring_client_certificates: self.group.outcomes.expiring_certificates(),
-            continuous_backups: self.health.continuous_backups(),
+            continuous_backups: self.group.continuous_backups(),
             pending_recovery,
             calling_old_node_ids: self.group.envelope_check.old_node_calls.recent(),
         };
@@ -508,7 +510,7 @@ impl OperatorApi {
         let led = leadership.borrow().is_here();
         self.process.draining.send_replace(!undrain);
         if led && !undrain {
-            // A task transfers the leadership, repeatedly if needed (`step_down.rs`).
+            // A task transfers the leadership, repeatedly if needed (`leadership/task.rs`).
             let elsewhere = leadership.wait_for(|now| now.leader_id().is_some() && !now.is_here());
             if !matches!(timeout_at(deadline, elsewhere).await, Ok(Ok(_))) {
                 let message = "no other voter has taken over as leader yet; this node keeps trying while it is drained";

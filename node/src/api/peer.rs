@@ -48,10 +48,12 @@ use super::{
 };
 use crate::{
     error::CallError,
-    group::{Group, condition::reaches_quorum},
-    health::Health,
+    group::Group,
+    leadership::probe::Prober,
     peers::{
-        append, convert,
+        append,
+        conditions::reaches_quorum,
+        convert,
         envelope::{self, PeerIdentity},
     },
     process::Process,
@@ -130,7 +132,7 @@ impl Peer for PeerApi {
         let request = request.into_inner();
         self.group.envelope_check.voter(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
-        if self.group.condition.findings().is_restoring_quorum {
+        if self.group.status().policy.is_restoring_quorum {
             let message = "this leader is bringing a voter up to date, and a new leader would have to start over";
             return Err(to_status(CallError::unavailable(reason::LAGGING, message)));
         }
@@ -248,15 +250,15 @@ impl Peer for PeerApi {
                 return Err(to_status(CallError::unavailable(reason::NO_QUORUM, "no quorum responds to this node")));
             }
         }
-        let health = Health { process: self.process.clone(), group: self.group.clone() };
+        let status = self.group.status();
         Ok(Response::new(ConditionReply {
-            fitness: self.group.condition.fitness().into(),
-            applied_index: self.group.applied.get(),
+            fitness: status.fitness().into(),
+            applied_index: status.raft.applied_index,
             reaches_leader: self.process.peers.reaches_leader(from),
             is_restoring_snapshot: self.group.snapshot_reception.is_in_progress(),
-            is_healthy_voter: health.is_healthy_voter(),
-            is_damaged: self.group.state.damage().borrow().is_some(),
-            is_leaving: self.process.is_leaving.load(Ordering::SeqCst) || *self.process.draining.borrow(),
+            is_healthy_voter: status.is_healthy_voter(),
+            is_damaged: status.storage.damage.is_some(),
+            is_leaving: self.process.is_leaving.load(Ordering::SeqCst) || status.is_draining,
         }))
     }
 
@@ -264,7 +266,7 @@ impl Peer for PeerApi {
         let caller = peer_identity_of(&request);
         let request = request.into_inner();
         let leader = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
-        let Some(speed) = self.group.prober.measure_without(leader).await else {
+        let Some(speed) = Prober::new(&self.group).measure_without(leader).await else {
             let message = "no quorum without the leader responds to this node in time";
             return Err(to_status(CallError::unavailable(reason::NO_QUORUM, message)));
         };
@@ -371,7 +373,7 @@ impl PeerApi {
         let vote = convert::vote_from_wire(request.vote).ok();
         let confirmed = self.group.reader.confirm(from, vote, deadline).await.map_err(to_status)?;
         self.process.peers.send_commit(from);
-        let writes_fail_because = self.group.condition.writes_fail_because();
+        let writes_fail_because = self.group.recent_status().writes_fail_because();
         Ok(ReadIndexReply { read_log_id: Some(convert::log_id_to_wire(&confirmed)), writes_fail_because })
     }
 

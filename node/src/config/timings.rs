@@ -22,6 +22,7 @@ pub(crate) const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// The intervals and timeouts that follow from the distance between the nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(Default))]
 pub struct Timings {
     /// How often a leader sends a heartbeat.
     pub heartbeat: Duration,

@@ -33,13 +33,11 @@ use tonic::{Response, Status};
 
 use crate::{
     clock_skew::ClockSkew,
-    group::{
-        disk_space::{DiskReport, DiskSpace},
-        voter_positions::VoterPositions,
-    },
+    group::disk_space::DiskSpace,
     identity::hex,
     metrics::Metrics,
     peers::{Peers, Purpose, envelope},
+    status::{members::Members, quorum},
 };
 
 const ASK_LIMIT: Duration = Duration::from_secs(2);
@@ -53,7 +51,7 @@ pub struct Digests {
     pub clock_skew: Arc<ClockSkew>,
     pub metrics: Arc<Metrics>,
     pub disk_space: Arc<DiskSpace>,
-    pub voter_positions: Arc<VoterPositions>,
+    pub members: Members,
     pub every: Duration,
 }
 
@@ -73,7 +71,6 @@ impl Digests {
         let clock = self.clock_skew.read();
         let mut reported = BTreeMap::new();
         let mut offsets = BTreeMap::new();
-        let mut disks = BTreeMap::new();
         let mut log_positions = BTreeMap::new();
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let polled = polled_members(&self.peers, &membership);
@@ -90,9 +87,7 @@ impl Digests {
                 if let Some(offset) = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed()) {
                     offsets.insert(*id, offset);
                 }
-                self.voter_positions.record(*id, reply.durable_index);
-                let DigestsReply { is_disk_low, pendings_max, events_max, .. } = reply;
-                disks.insert(*id, DiskReport { is_low: is_disk_low, pendings_max, events_max });
+                self.members.reports().record_storage(*id, &reply);
                 if let Some(digests) = digests_of(reply) {
                     reported.insert(*id, digests);
                 }
@@ -106,7 +101,7 @@ impl Digests {
             let position = log_positions.get(id).copied().unwrap_or(0);
             self.peers.common.log_positions.remember(*id, node.incarnation, position);
         }
-        self.disk_space.judge(disks, membership.membership().get_joint_config());
+        self.disk_space.judge(membership.membership().get_joint_config());
         // So that log time goes on from here if this node becomes leader.
         self.clock_skew.reach(self.state.head().last_timestamp);
 
@@ -203,7 +198,7 @@ fn judge(own: &BTreeMap<u64, Digest>, reported: &BTreeMap<u64, BTreeMap<u64, Dig
     if votes.keys().all(|digest| *digest == own) {
         return Verdict::Agreed;
     }
-    let outvoted = votes.into_iter().find(|(digest, count)| *digest != own && *count > members / 2);
+    let outvoted = votes.into_iter().find(|(digest, count)| *digest != own && *count >= quorum::majority(members));
     match outvoted {
         Some((theirs, _)) => Verdict::Outvoted { index, own, theirs },
         None => Verdict::Unclear { index },

@@ -31,7 +31,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -39,11 +39,17 @@ use std::{
 use jangbu_proto::reason;
 use jangbu_raft_store::{
     StateReader,
-    panics::poisoned,
     vfs::{Space, Vfs},
 };
 
-use crate::{error::CallError, process::Process};
+use crate::{
+    error::CallError,
+    process::Process,
+    status::{
+        members::{DiskReport, Members},
+        quorum,
+    },
+};
 
 /// The default margin. It is several times the space that the log and a flush need, and covers the seconds of peak load
 /// between two reports.
@@ -67,8 +73,7 @@ pub struct DiskSpace {
     data_dir: PathBuf,
     free_bytes_min: Option<u64>,
     state: StateReader,
-    /// The last report of each node.
-    reports: Mutex<BTreeMap<u64, DiskReport>>,
+    members: Members,
     /// Whether no quorum had space in the last round of reports.
     is_low: AtomicBool,
     /// How many open pending transfers a quorum had space for in the last round of reports.
@@ -84,17 +89,6 @@ pub struct DiskSpace {
     snapshot_shortfall_bytes: Arc<AtomicU64>,
 }
 
-/// What a node reports about its disk. The default stands for a disk that sets no limit.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct DiskReport {
-    pub is_low: bool,
-    /// How many open pending transfers the disk has space for, including those that are open now. `None` means no
-    /// limit.
-    pub pendings_max: Option<u64>,
-    /// How many events the journal can have in all while half of the margin stays free. `None` means no limit.
-    pub events_max: Option<u64>,
-}
-
 /// Counts the pending transfers or the splits of one request as in flight, until it is dropped.
 pub struct Reservation<'a> {
     in_flight: &'a AtomicU64,
@@ -104,14 +98,15 @@ pub struct Reservation<'a> {
 }
 
 impl DiskSpace {
-    pub fn new(Process { config, environment, snapshot_shortfall_bytes, .. }: &Process, state: StateReader) -> Self {
+    pub fn new(process: &Process, state: StateReader, members: Members) -> Self {
+        let Process { config, environment, snapshot_shortfall_bytes, .. } = process;
         Self {
             node_id: config.node_id,
             vfs: environment.store.log_vfs.clone(),
             data_dir: config.data_dir.clone(),
             free_bytes_min: config.storage.disk_free_bytes_min,
             state,
-            reports: Mutex::default(),
+            members,
             is_low: AtomicBool::new(false),
             pendings_max: AtomicU64::new(u64::MAX),
             pendings_in_flight: AtomicU64::new(0),
@@ -167,10 +162,6 @@ impl DiskSpace {
         report
     }
 
-    pub fn is_low_here(&self) -> bool {
-        self.report().is_low
-    }
-
     /// The space that the open pending transfers will still need.
     pub fn reserved_bytes(&self) -> u64 {
         self.state.head().pendings_open * RESERVE_BYTES_PER_PENDING
@@ -189,16 +180,14 @@ impl DiskSpace {
         if bytes > 0 { Some(bytes) } else { None }
     }
 
-    /// Records a round of other nodes' reports, and decides whether a quorum has space. `configs` holds the set of
-    /// voters, or two sets while the voters change.
-    pub fn judge(&self, reported: BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) {
+    /// Measures this node's disk after a round of reports, and decides whether a quorum has space.
+    pub fn judge(&self, configs: &[BTreeSet<u64>]) {
         let own = self.report();
-        let mut reports = self.reports.lock().unwrap_or_else(poisoned);
-        reports.extend(reported);
-        reports.insert(self.node_id, own);
-        self.pendings_max.store(limit_of_quorum(&reports, configs, |report| report.pendings_max), Ordering::Relaxed);
-        self.events_max.store(limit_of_quorum(&reports, configs, |report| report.events_max), Ordering::Relaxed);
-        let is_low = !has_quorum_with_space(&reports, configs);
+        let disks = &mut self.members.reports().disks;
+        disks.insert(self.node_id, own);
+        self.pendings_max.store(limit_of_quorum(disks, configs, |report| report.pendings_max), Ordering::Relaxed);
+        self.events_max.store(limit_of_quorum(disks, configs, |report| report.events_max), Ordering::Relaxed);
+        let is_low = !has_quorum_with_space(disks, configs);
         match (self.is_low.swap(is_low, Ordering::Relaxed), is_low) {
             (false, true) => tracing::error!("no quorum has disk space: new accounts and transfers are refused"),
             (true, false) => tracing::info!("a quorum has disk space again"),
@@ -265,11 +254,7 @@ fn margin_bytes(space: Space, free_bytes_min: Option<u64>) -> u64 {
 }
 
 fn has_quorum_with_space(reports: &BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) -> bool {
-    let is_low = |id: u64| reports.get(&id).is_some_and(|report| report.is_low);
-    configs.iter().filter(|voters| !voters.is_empty()).all(|voters| {
-        let with_space = voters.iter().filter(|id| !is_low(**id));
-        with_space.count() > voters.len() / 2
-    })
+    quorum::is_quorum(configs, |id| reports.get(&id).is_none_or(|report| !report.is_low))
 }
 
 /// Returns the highest value of a reported limit that a majority of each set of voters has space for.
@@ -279,13 +264,7 @@ fn limit_of_quorum(
     limit: fn(&DiskReport) -> Option<u64>,
 ) -> u64 {
     let of_node = |id: u64| reports.get(&id).and_then(limit).unwrap_or(u64::MAX);
-    let of_majority = |voters: &BTreeSet<u64>| {
-        let mut maximums: Vec<u64> = voters.iter().map(|id| of_node(*id)).collect();
-        maximums.sort_unstable();
-        maximums.reverse();
-        maximums.get(voters.len() / 2).copied()
-    };
-    configs.iter().filter_map(of_majority).min().unwrap_or(u64::MAX)
+    quorum::reached(configs, of_node).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //! Invariants
 //! * An acknowledgement covers only what remains of the lead at which it was made, so it never hides a later jump.
 //!
-//! Not here: how log time catches up (`log_time.rs`), and the health check (`ops/cluster/src/outages/clocks.rs`).
+//! Not here: how log time catches up (`log_time.rs`), and the health check (`ops/cluster/src/problems/clocks.rs`).
 
 use std::{
     sync::{Arc, Mutex, MutexGuard},

@@ -58,6 +58,7 @@ use tokio::{
 use tonic::Code;
 
 use self::answering::{VoterChange, check_successor};
+pub use self::successor::Successor;
 use crate::{
     environment::{Entropy, draw_id},
     error::CallError,

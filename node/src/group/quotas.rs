@@ -68,9 +68,10 @@ use crate::{
     error::CallError,
     group::{
         disk_space::{DiskSpace, Reservation},
-        read_index::{Reader, STALENESS_MAX},
+        read_index::Reader,
     },
     metrics::Metrics,
+    status::health::STALENESS_MAX,
 };
 
 /// The number of events that a stale replica admits without knowing the usage. It covers the pending transfers of the

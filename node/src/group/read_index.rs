@@ -55,10 +55,8 @@ use crate::{
     metrics::{self, Metrics},
     peers::{Peers, Purpose, convert},
     process::{Process, Tasks},
+    status::quorum,
 };
-
-/// How stale the state of a ready node may be: a few missed rounds, as after an election.
-pub const STALENESS_MAX: Duration = Duration::from_secs(2);
 
 /// The most rounds that run at the same time. Several may run, so that a slow round doesn't delay later reads.
 const ROUNDS_MAX: usize = 4;
@@ -216,7 +214,7 @@ impl Reader {
     }
 
     /// Returns whether this node is a read replica that hasn't caught up since it started, and so serves no reads.
-    pub fn is_starting_read_replica(&self) -> bool {
+    fn is_starting_read_replica(&self) -> bool {
         self.client.peers.common.identity.info.read_replica && self.fresh().is_none()
     }
 
@@ -468,10 +466,8 @@ impl ReadIndexClient {
     fn is_quorum(&self, leader: LeaderId, followers: &BTreeSet<u64>) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let is_majority = |voters: &BTreeSet<u64>| {
-            voters.iter().filter(|id| **id == metrics.id || followers.contains(id)).count() > voters.len() / 2
-        };
-        metrics.vote.leader_id == leader && metrics.membership_config.get_joint_config().iter().all(is_majority)
+        let counts = |id| id == metrics.id || followers.contains(&id);
+        metrics.vote.leader_id == leader && quorum::is_quorum(metrics.membership_config.get_joint_config(), counts)
     }
 
     /// Returns the log id of the last committed entry, or of this leader's first entry if that is later. So the entry

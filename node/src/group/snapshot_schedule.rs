@@ -13,7 +13,7 @@
 //! A peer that receives a snapshot then needs the entries that follow it. If a newer snapshot purged those entries, the
 //! peer would need that snapshot too, and under load might never catch up. The node therefore postpones the next
 //! snapshot while a peer or a backup is reading the current one. A purge also keeps the entries that a backup hasn't
-//! read yet (`log_readers.rs`), and those that another voter is missing (`voter_positions.rs`).
+//! read yet (`log_readers.rs`), and those that another voter is missing (`status/members.rs`).
 //!
 //! Invariants
 //! * The log that is kept for a peer or a backup is limited to `LOG_GROWTH_FACTOR_MAX` times the *snapshot interval*,
@@ -39,13 +39,12 @@ use jangbu_raft_store::{LogStats, LogStore, Raft};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
-use super::{
-    applied_index::AppliedIndex, disk_space::DiskSpace, log_readers::LogReaders, voter_positions::VoterPositions,
-};
+use super::{applied_index::AppliedIndex, disk_space::DiskSpace, log_readers::LogReaders};
 use crate::{
     config::Storage,
     error::CallError,
     peers::{Common, Peers},
+    status::members::Members,
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -82,7 +81,7 @@ pub struct SnapshotSchedule {
     disk_space: Arc<DiskSpace>,
     peers: Arc<Common>,
     pub log_readers: LogReaders,
-    pub voter_positions: Arc<VoterPositions>,
+    members: Members,
 }
 
 impl SnapshotSchedule {
@@ -93,6 +92,7 @@ impl SnapshotSchedule {
         applied: AppliedIndex,
         disk_space: Arc<DiskSpace>,
         peers: &Peers,
+        members: Members,
     ) -> Self {
         Self {
             raft,
@@ -106,7 +106,7 @@ impl SnapshotSchedule {
             disk_space,
             peers: peers.common.clone(),
             log_readers: LogReaders::default(),
-            voter_positions: Arc::default(),
+            members,
         }
     }
 
@@ -228,7 +228,7 @@ impl SnapshotSchedule {
         let bytes_max = self.voter_log_bytes_max();
         let lowest_index = self.lowest_position_within(bytes_max).unwrap_or(purged_index);
         for voter in voters.into_iter().filter(|voter| *voter != own_id) {
-            let index = self.voter_positions.get_or_assume(voter, purged_index);
+            let index = self.members.reports().durable_index_or_assume(voter, purged_index);
             if index >= lowest_index {
                 upto = upto.min(index);
             } else if (purged_index..upto).contains(&index) {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     authorization::Authorization,
-    error::CallError,
+    error::{CallError, verification_failed},
     limits::verifications::{VerificationLimits, VerificationSlot},
 };
 
@@ -65,7 +65,8 @@ impl Verifier {
         if at_index.is_none_or(|index| index >= self.state.applied().log_index) {
             slot.wait_to_recount(self.state.recount_records_count()).await;
         }
-        self.state.verify(at_index).await?.ok_or_else(|| {
+        let report = self.state.verify(at_index).await.map_err(verification_failed)?;
+        report.ok_or_else(|| {
             let message =
                 format!("the state at entry {log_index} is no longer available: this node has applied later entries");
             CallError::precondition(reason::GONE_BY, message)
@@ -78,7 +79,7 @@ impl Verifier {
                 will report any damage";
             CallError::unavailable(reason::STALE, message)
         })?;
-        Ok(scrubbed?)
+        scrubbed.map_err(verification_failed)
     }
 }
 

@@ -30,6 +30,7 @@ use tokio::{
 };
 
 use super::{Peers, Purpose, convert};
+use crate::status::quorum;
 
 /// How long a voter may take to respond before it counts as unreachable. It is long enough for a busy machine.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
@@ -80,9 +81,7 @@ async fn is_current(membership: &StoredMembership, peers: &Peers) -> bool {
             answers.push(ask_membership_log_id(peers, id, node).map(move |theirs| (id, theirs)).boxed());
         }
     }
-    let is_quorum = |nodes: &BTreeSet<u64>| {
-        membership.get_joint_config().iter().all(|voters| voters.intersection(nodes).count() > voters.len() / 2)
-    };
+    let is_quorum = |nodes: &BTreeSet<u64>| quorum::is_quorum(membership.get_joint_config(), |id| nodes.contains(&id));
     while is_quorum(&possible) && !is_quorum(&agreeing) {
         let Some((id, theirs)) = answers.next().await else { break };
         if theirs == *membership.log_id() {

@@ -20,6 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_raft_store::DigestHistory;
 
+use crate::status::quorum;
+
 /// How well a snapshot's source is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Confirmation {
@@ -52,8 +54,7 @@ pub(super) fn check_source(
 ) -> Confirmation {
     let Some(of_source) = histories.get(&source) else { return Confirmation::None };
     let comparison_of = |id: &u64| compare(of_source, &histories[id], snapshot_index);
-    let is_majority =
-        |ids: &BTreeSet<u64>| configurations.iter().all(|voters| voters.intersection(ids).count() > voters.len() / 2);
+    let is_quorum = |ids: &BTreeSet<u64>| quorum::is_quorum(configurations, |id| ids.contains(&id));
     let reporting: BTreeSet<u64> = histories.keys().copied().filter(|id| !histories[id].is_empty()).collect();
     let confirming: BTreeSet<u64> =
         reporting.iter().copied().filter(|id| comparison_of(id) == Comparison::Confirms).collect();
@@ -62,8 +63,8 @@ pub(super) fn check_source(
     match comparison_of(&this_node) {
         // This node or the source has diverged, which an operator must investigate.
         Comparison::Differs => Confirmation::None,
-        _ if is_majority(&confirming) => Confirmation::Full,
-        Comparison::AgreedEarlier if all_others_confirm && is_majority(&reporting) => Confirmation::Provisional,
+        _ if is_quorum(&confirming) => Confirmation::Full,
+        Comparison::AgreedEarlier if all_others_confirm && is_quorum(&reporting) => Confirmation::Provisional,
         _ => Confirmation::None,
     }
 }

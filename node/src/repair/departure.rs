@@ -12,13 +12,7 @@ use jangbu_raft_store::type_config::StoredMembership;
 use tokio::time::{Instant, sleep};
 
 use super::{View, shortened, sources};
-use crate::{
-    group::{
-        Group,
-        condition::{ask_voters, is_quorum},
-    },
-    process::Process,
-};
+use crate::{group::Group, peers::conditions::ask_voters, process::Process, status::quorum::is_quorum};
 
 /// How long a node with a replacement waits for the other voters. A damaged state can stop working at any time, and
 /// can't bring another voter up to date.
@@ -65,7 +59,7 @@ pub(super) async fn try_to_leave(process: &Process, membership: &StoredMembershi
         if reply.is_healthy_voter && !reply.is_leaving && (!reply.is_damaged || counted == Counted::AlsoDamaged) {
             staying.insert(id);
         }
-        if is_quorum(membership, &staying) {
+        if is_quorum(membership.get_joint_config(), |id| staying.contains(&id)) {
             return true;
         }
     }

@@ -235,8 +235,8 @@ async fn splits_in_flight_count_against_the_space_of_other_captures() {
     let mut environment = Environment::production();
     environment.store.log_vfs = Arc::new(Disk { free_bytes: AtomicU64::new(MARGIN_BYTES / 2 + 5 * HOLD_BYTES) });
     let (process, group) = group_with(&directory, frequent_reports, environment).await;
-    let space = DiskSpace::new(&process, group.state.clone());
-    space.judge(Default::default(), &[[1].into()]);
+    let space = DiskSpace::new(&process, group.state.clone(), Default::default());
+    space.judge(&[[1].into()]);
 
     let in_flight = [2, 2, 2, 2].map(|splits_count| space.reserve_splits(splits_count));
     assert_eq!(in_flight.each_ref().map(Reservation::count), [2, 2, 1, 0]);
@@ -255,7 +255,7 @@ async fn a_low_disk_does_not_offer_the_space_of_unflushed_events_again() {
     let service = LedgerService::new(&process, &group);
     open_accounts(&service).await;
     service.create_steps(&call(), &[step("a", "hold", legs_of_one(2))]).await.unwrap();
-    let space = DiskSpace::new(&process, group.state.clone());
+    let space = DiskSpace::new(&process, group.state.clone(), Default::default());
     assert!(!space.report().is_low);
 
     disk.free_bytes.store(MARGIN_BYTES / 2 + 10 * HOLD_BYTES, Ordering::Relaxed);

@@ -108,8 +108,8 @@ impl Repair {
 
     /// Returns whether the state in use is a copy of a peer's that the other voters have yet to confirm.
     pub fn is_unconfirmed_copy(&self) -> bool {
-        let state_in_use = self.snapshots.state_number();
-        self.first_unconfirmed().is_some_and(|first| first <= state_in_use)
+        let first_unconfirmed = *self.first_unconfirmed();
+        first_unconfirmed.is_some_and(|first| first <= self.snapshots.state_number())
     }
 
     /// Durably records that the next state will be an unconfirmed copy of the state of node `source`.

@@ -98,6 +98,7 @@ const REASONS_WITHOUT_ROUTE: &[&str] = &[
     reason::GONE_BY,
     reason::HISTORY_DIFFERS,
     reason::SNAPSHOT_UNUSABLE,
+    reason::STATE_DAMAGED,
 ];
 
 #[test]

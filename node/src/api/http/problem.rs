@@ -318,7 +318,7 @@ impl From<CallError> for Problem {
             CallError::Malformed(malformed) => malformed.into(),
             CallError::Overloaded { retry_after, .. } | CallError::TenantLookups { retry_after } => {
                 let problem = new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, Done::No).retry_after(retry_after);
-                let limit = matches!(error, CallError::TenantLookups { .. }).then_some("tenant_lookups");
+                let limit = matches!(error, CallError::TenantLookups { .. }).then_some(reason::TENANT_LOOKUPS);
                 Self { retry_after_ms: Some(retry_after.as_millis() as u64), limit, ..problem }
             }
             // Clients retry 429 and 5xx, which is useless until an operator has made room.

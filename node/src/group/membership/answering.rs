@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 
 use jangbu_proto::reason;
 
-use crate::error::CallError;
+use crate::{
+    error::CallError,
+    status::{health::list_nodes, quorum},
+};
 
 /// A planned change of the voters.
 pub(super) struct VoterChange {
@@ -49,15 +52,15 @@ pub(super) fn check_successor(
 
 fn check_majority(when: &str, voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) -> Result<(), CallError> {
     let answering_count = voters.intersection(answering).count();
-    let majority = voters.len() / 2 + 1;
+    let majority = quorum::majority(voters.len());
     if answering_count >= majority {
         return Ok(());
     }
-    let silent: Vec<String> = voters.difference(answering).map(|id| format!("node {id}")).collect();
+    let silent = list_nodes(voters.difference(answering).copied());
     let mut message =
         format!("{when}, {answering_count} of {} voters are responding; {majority} are needed", voters.len());
     if !silent.is_empty() {
-        message += &format!(" (no response from {})", silent.join(", "));
+        message += &format!(" (no response from {silent})");
     }
     Err(CallError::precondition(reason::NO_QUORUM_LEFT, message))
 }

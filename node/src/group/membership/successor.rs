@@ -13,15 +13,15 @@ use jangbu_proto::{cluster::v1::Fitness, reason};
 use tokio::time::{Instant, sleep};
 
 use super::{LAG_ENTRIES_MAX, Membership, lag_entries};
-use crate::{error::CallError, group::condition::ask_electable_voters};
+use crate::{error::CallError, peers::conditions::ask_electable_voters};
 
 /// A voter that could take over. The best successor sorts first, so the order of the fields matters.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Successor {
     /// Whether the voter is missing too many entries to take over now.
     pub is_lagging: bool,
     pub fitness: Fitness,
-    lag_entries: u64,
+    pub lag_entries: u64,
     pub id: u64,
 }
 

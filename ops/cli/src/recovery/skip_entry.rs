@@ -15,7 +15,7 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use clap::Args;
-use jangbu_cluster::connection::GlobalOptions;
+use jangbu_cluster::{connection::GlobalOptions, quorum::majority};
 use jangbu_ledger::Step;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -222,9 +222,9 @@ impl Arguments {
     fn check_majority(&self, examined: &ReplayReport, holders: &[u64]) -> Result<(), Failure> {
         let voters: Vec<u64> = examined.membership.voter_ids().collect();
         let holding = voters.iter().filter(|id| holders.contains(id)).count();
-        if examined.faulty.is_some() && holding <= voters.len() / 2 {
+        if examined.faulty.is_some() && holding < majority(voters.len()) {
             let lost = voters.iter().filter(|id| self.without.contains(id)).count();
-            if holding + lost > voters.len() / 2 {
+            if holding + lost >= majority(voters.len()) {
                 return refuse(
                     format!(
                         "{holding} of {} voters hold the entry, and {lost} are lost: it may have been committed",

@@ -538,7 +538,7 @@ pub(in crate::recovery) fn failed(work: &Path, error: RestoreError) -> Failure {
     match &error {
         RestoreError::Malformed(_) | RestoreError::Snapshot(_) => Failure::new(Kind::Unhealthy, error.to_string())
             .advise("nothing was restored. See \"A damaged backup\" in docs/operating/recovery.md"),
-        RestoreError::Store(StoreError::Refused { .. }) => {
+        RestoreError::Store(StoreError::Refused { .. } | StoreError::DirectoryInUse { .. }) => {
             Failure::new(Kind::Conflict, error.to_string()).advise(format!(
                 "check whether another restore is running in {}; if not, empty the directory to start again",
                 work.display()

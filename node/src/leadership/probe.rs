@@ -7,20 +7,21 @@
 //! links, so the other nodes would look faster. Conversely, a slow link that drops excess traffic instead of queueing
 //! it would look healthy.
 //!
-//! Not here: when to probe, and acting on the result (`slow_leader.rs`).
+//! Not here: when to probe, and acting on the result (`policy/contest.rs`).
 
 use std::{collections::BTreeSet, future::ready, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream::FuturesUnordered};
-use jangbu_proto::cluster::v1::{EchoRequest, ProbeReply};
-use jangbu_raft_store::{LogStats, Raft, RecentMean, type_config::StoredMembership};
+use jangbu_proto::cluster::v1::{EchoRequest, ProbeReply, ProbeRequest};
+use jangbu_raft_store::type_config::StoredMembership;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    group::condition::is_quorum,
+    group::Group,
     peers::{Link, Peers, Purpose},
+    status::quorum::is_quorum,
 };
 
 /// The size of the first echo, which a link of 5 Mbit/s carries in 0.2 s.
@@ -30,7 +31,7 @@ pub const SMALL_ECHO_BYTES: usize = 128 << 10;
 const LARGE_ECHO_BYTES: usize = 1 << 20;
 
 /// How long a follower waits for echoes. It allows for five voters on links of 5 Mbit/s.
-pub const ECHO_TIME_MAX: Duration = Duration::from_millis(2_500);
+const ECHO_TIME_MAX: Duration = Duration::from_millis(2_500);
 
 /// The times that a leader and its quorum need, or that they may need at most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,14 +73,25 @@ struct Echo {
     sync: Duration,
 }
 
-pub struct Prober {
-    pub raft: Raft,
-    pub peers: Arc<Peers>,
-    pub log: LogStats,
-    pub apply_time: Arc<RecentMean>,
+pub struct Prober<'a> {
+    group: &'a Group,
+    peers: &'a Peers,
 }
 
-impl Prober {
+impl<'a> Prober<'a> {
+    pub fn new(group: &'a Group) -> Self {
+        Self { group, peers: &group.process.peers }
+    }
+
+    /// Asks a follower to measure itself and a quorum without this leader. Blocks on that quorum.
+    pub async fn ask_for_speed(&self, follower: u64) -> Option<Speed> {
+        let link = self.peers.link(follower, self.membership().membership().get_node(&follower)?, Purpose::Control);
+        let mut client = link.client().ok()?;
+        let call = client.probe(ProbeRequest { envelope: Some(link.envelope()) });
+        let reply = timeout(2 * ECHO_TIME_MAX + self.peers.common.timings.takeover_max(), call).await.ok()?.ok()?;
+        Some(reply.into_inner().into())
+    }
+
     /// Measures this follower and a quorum that doesn't include `leader`. Blocks on that quorum, and returns `None` if
     /// it doesn't respond in time.
     pub async fn measure_without(&self, leader: u64) -> Option<Speed> {
@@ -94,13 +106,13 @@ impl Prober {
 
     /// Returns whether this leader and a quorum stay within `limits`. Blocks on the voters for at most `limits.echo`.
     pub async fn stays_within(&self, limits: Speed) -> bool {
-        if self.log.recent_sync_time() > limits.sync || self.apply_time.get() > limits.apply {
+        if self.group.log_stats.recent_sync_time() > limits.sync || self.group.apply_time.get() > limits.apply {
             return false;
         }
         let membership = self.membership();
         let mut echoes = self.send_echoes(&membership, self.own_id(), limits.echo_bytes, limits.echo);
         let mut fast_voters = BTreeSet::from([self.own_id()]);
-        while !is_quorum(&membership, &fast_voters) {
+        while !is_quorum(membership.get_joint_config(), |id| fast_voters.contains(&id)) {
             let Some(echo) = echoes.next().await else { return false };
             if echo.sync <= limits.sync {
                 fast_voters.insert(echo.voter);
@@ -123,15 +135,15 @@ impl Prober {
         let grace = sleep(echo.max(self.peers.common.timings.heartbeat));
         echoes.extend(pending.take_until(grace).collect::<Vec<_>>().await);
         let sync = self.quorum_sync_time(&membership, &echoes)?;
-        Some(Speed { echo_bytes, echo, sync, apply: self.apply_time.get() })
+        Some(Speed { echo_bytes, echo, sync, apply: self.group.apply_time.get() })
     }
 
     /// Returns the sync time of the fastest quorum that this node forms with voters that have echoed, if there is one.
     fn quorum_sync_time(&self, membership: &StoredMembership, echoes: &[Echo]) -> Option<Duration> {
-        let own_sync = self.log.recent_sync_time();
+        let own_sync = self.group.log_stats.recent_sync_time();
         let has_quorum_within = |limit: &Duration| {
-            let fast_voters = echoes.iter().filter(|echo| echo.sync <= *limit).map(|echo| echo.voter);
-            is_quorum(membership, &fast_voters.chain([self.own_id()]).collect())
+            let is_fast = |id| id == self.own_id() || echoes.iter().any(|echo| echo.voter == id && echo.sync <= *limit);
+            is_quorum(membership.get_joint_config(), is_fast)
         };
         echoes.iter().map(|echo| echo.sync.max(own_sync)).filter(has_quorum_within).min()
     }
@@ -143,7 +155,7 @@ impl Prober {
         leader: u64,
         echo_bytes: usize,
         limit: Duration,
-    ) -> impl Stream<Item = Echo> + Unpin + use<> {
+    ) -> impl Stream<Item = Echo> + Unpin + use<'a> {
         let padding = Bytes::from(vec![0_u8; echo_bytes]);
         let calls = FuturesUnordered::new();
         for id in membership.voter_ids().filter(|id| *id != leader && *id != self.own_id()) {
@@ -156,7 +168,7 @@ impl Prober {
     }
 
     fn membership(&self) -> Arc<StoredMembership> {
-        self.raft.server_metrics().borrow_watched().membership_config.clone()
+        self.group.raft.server_metrics().borrow_watched().membership_config.clone()
     }
 
     fn own_id(&self) -> u64 {

@@ -40,7 +40,7 @@ use crate::peers::Peers;
 const ATTEMPTS_MAX: u32 = 8;
 
 /// Checks whether the leader's process is gone whenever a connection to this node's peer port ends.
-pub async fn watch(raft: Raft, peers: Arc<Peers>, avoids_leadership: bool) {
+pub(super) async fn watch(raft: Raft, peers: Arc<Peers>, avoids_leadership: bool) {
     let probe = LeaderProbe { raft, peers, avoids_leadership };
     loop {
         probe.peers.common.connection_ended.notified().await;
