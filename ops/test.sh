@@ -145,7 +145,7 @@ suite_liveness() {
     requires root is_root || return 0
     need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime
     stage "payments continue while a majority is healthy" "$binaries/jangbu-lab" faults --times 1 liveness
-    stage "only a slow leader is replaced" "$binaries/jangbu-lab" faults --times 1 slowness
+    stage "only a slow leader is replaced" "$binaries/jangbu-lab" faults --times 1 slowness --skip "all syncs"
     if $full; then
         stage "the health check reports each other fault" \
             "$binaries/jangbu-lab" faults --times 1 --network metro --hold 1s --skip liveness --skip slowness
@@ -154,10 +154,11 @@ suite_liveness() {
 
 suite_disks() {
     requires root is_root || return 0
-    need strace
+    need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace
     build_for "all tests" --bins --tests
     stage "deleted files, bad blocks and read errors" \
         rust_tests --test cluster -- --ignored lost_files:: bad_blocks:: failing_disks::
+    stage "equally slow syncs cause no election" "$binaries/jangbu-lab" faults --times 1 "slowness: all syncs"
 }
 
 suite_recovery() {

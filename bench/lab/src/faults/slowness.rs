@@ -4,7 +4,7 @@
 //! was again serving most of its load, and how many elections there were.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
@@ -64,6 +64,9 @@ const SMALL_BATCHES: Load = Load { requests_per_s: 100.0, batch_count: 100, in_f
 /// This load exceeds the capacity of the nodes.
 const FULL_BATCHES: Load = Load { requests_per_s: 300.0, batch_count: 8_000, in_flight_max: 24 };
 
+/// Overload control refuses hardly any of these batches, so the nodes flush and take snapshots even on slow disks.
+const FEW_FULL_BATCHES: Load = Load { in_flight_max: 4, ..FULL_BATCHES };
+
 const QUEUEING: Shape = Shape { kbit_per_s: 1_000, burst_kib: 32, queue_ms: 100 };
 const DROPPING: Shape = Shape { kbit_per_s: 1_000, burst_kib: 8, queue_ms: 1 };
 const NARROW: Shape = Shape { kbit_per_s: 512, ..QUEUEING };
@@ -89,11 +92,17 @@ pub(super) const CASES: [Case; 11] = [
     stays("slowness: distant leader", Fault::LeaderFarAway, SINGLE_PAYMENTS),
     stays("slowness: no electable follower", Fault::NoElectableFollower, SINGLE_PAYMENTS),
     stays("slowness: overload", Fault::None, FULL_BATCHES),
-    stays("slowness: all syncs, with full batches", Fault::SlowSyncs, FULL_BATCHES),
+    stays("slowness: all syncs, with full batches", Fault::SlowSyncs, FEW_FULL_BATCHES),
 ];
 
 /// The slowest sync that the guarantee covers.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
+
+/// The setting with which a node on slow disks takes one snapshot after the other.
+const FREQUENT_SNAPSHOTS: &str = "[storage]\nsnapshot_after_log_bytes = 16777216\n";
+
+/// The time limit for two snapshots on slow disks. Each takes about a minute.
+const TWO_SNAPSHOTS_MAX: Duration = Duration::from_mins(6);
 
 /// How long a leader is watched at least. A slow leader would have been replaced twice in this time.
 const WATCHED_MIN: Duration = Duration::from_secs(15);
@@ -124,7 +133,9 @@ impl Case {
         hold: Duration,
     ) -> Report {
         let leader = self.nodes_count as u64;
-        let mut cluster = FaultyCluster::start(network, distance, disks).await;
+        let has_slow_syncs = matches!(self.fault, Fault::SlowSyncs);
+        let settings = |_| if has_slow_syncs { FREQUENT_SNAPSHOTS.into() } else { String::new() };
+        let mut cluster = FaultyCluster::start_with(network, distance, disks, settings).await;
         open_accounts(&cluster.nodes, 1).await;
         cluster.nodes.move_leader(leader).await;
         health::until_healthy(&cluster.nodes).await;
@@ -146,6 +157,9 @@ impl Case {
             }
         } else {
             sleep(hold.max(WATCHED_MIN)).await;
+        }
+        if has_slow_syncs {
+            until_two_snapshots(&cluster.nodes, leader).await;
         }
         let recovered_after = clients.recovered_after();
         let elections_count = cluster.nodes.status(2).await.term - first_term;
@@ -191,6 +205,17 @@ impl Case {
             }
         }
         slow_disks
+    }
+}
+
+/// Waits until a node has finished two further snapshots.
+async fn until_two_snapshots(nodes: &Cluster, id: u64) {
+    let began = Instant::now();
+    let mut indexes = BTreeSet::new();
+    while indexes.len() < 3 {
+        assert!(began.elapsed() < TWO_SNAPSHOTS_MAX, "node {id} has taken too few snapshots: {indexes:?}");
+        indexes.insert(nodes.status(id).await.snapshot_index);
+        sleep(DEADLINE).await;
     }
 }
 

@@ -60,7 +60,8 @@ impl Challenge {
             // An overloaded leader is slow to handle any message, so the fastest challenger allows it over a second.
             echo: SLOWER_BY_MAX * challenger.echo.max(good.echo),
             sync: good.sync.max(SLOWER_BY_MAX * challenger.sync),
-            apply: good.apply.max(SLOWER_BY_MAX * challenger.apply),
+            // The mean includes the waits for a flush, which the challenger may not have had recently.
+            apply: good.apply.max(SLOWER_BY_MAX * challenger.apply.max(challenger.sync)),
         }
     }
 }

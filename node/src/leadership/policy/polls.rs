@@ -1,7 +1,8 @@
 //! Evaluates the conditions that the voters report to this leader, once in each election timeout.
 //!
 //! * The leader is *behind* if it lags in more than a third of the polls. It lags if it still hasn't synced or applied
-//!   an entry that another voter had already applied at an earlier poll.
+//!   an entry that another voter had already applied at an earlier poll. On a slow disk, a lag counts only once it
+//!   has lasted longer than the syncs that the entry may be waiting for.
 //! * The leader is *unreachable* if a majority of the voters can't forward requests to it. These failures are ignored
 //!   while the leader has a backlog of entries, because a backlog also makes forwarded requests time out.
 
@@ -23,6 +24,10 @@ const DEFICIT_MAX: Duration = Duration::from_secs(15);
 
 /// The most syncs that an entry waits for: the one in progress, two that begin a new segment, and its own.
 const SYNCS_PER_ENTRY_MAX: u32 = 4;
+
+/// The most syncs that applying waits for. It waits for a flush of the state, which may itself wait for a snapshot. With
+/// more syncs, a leader that can't apply entries would outlast the liveness guarantee.
+const SYNCS_PER_FLUSH_MAX: u32 = 36;
 
 #[derive(Default)]
 pub(super) struct Polls {
@@ -52,7 +57,10 @@ impl Polls {
 
         let own_index = local.raft.applied_index.min(local.storage.synced_index);
         let furthest_index = reports.conditions.values().map(|voter| voter.reply.applied_index).max().unwrap_or(0);
-        if self.lag.observe(poll_at, own_index, furthest_index) > sync_allowance(local) {
+        // The voters flush at different moments, so on equally slow disks each of them trails the others in turn.
+        let may_await_flush = local.raft.applied_index < local.storage.synced_index;
+        let allowance = if may_await_flush { SYNCS_PER_FLUSH_MAX * slow_sync(local) } else { sync_allowance(local) };
+        if self.lag.observe(poll_at, own_index, furthest_index) > allowance {
             self.deficit = DEFICIT_MAX.min(self.deficit + elapsed);
         } else {
             self.deficit = self.deficit.saturating_sub(elapsed / 2);
@@ -73,9 +81,13 @@ impl Polls {
 
 /// Returns how long an entry may wait for a disk that is slow, but within the liveness guarantee.
 pub(super) fn sync_allowance(local: &LocalStatus) -> Duration {
+    SYNCS_PER_ENTRY_MAX * slow_sync(local)
+}
+
+/// Returns how long a sync of this node's disk may take, within the liveness guarantee.
+fn slow_sync(local: &LocalStatus) -> Duration {
     // The mean trails a disk that has just become slow, and some syncs take longer than the mean.
-    let sync_max = SLOW_SYNC.min(2 * local.storage.sync_time);
-    SYNCS_PER_ENTRY_MAX * sync_max
+    SLOW_SYNC.min(2 * local.storage.sync_time)
 }
 
 /// Returns whether a quorum responds to this leader, but no quorum can forward requests to it.

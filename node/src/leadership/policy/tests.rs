@@ -92,6 +92,18 @@ fn a_leader_that_holds_the_cluster_back_transfers() {
 
 #[test]
 #[rustfmt::skip]
+fn equally_slow_syncs_replace_only_a_leader_that_is_stuck() {
+    check(&[
+        ("it waits 25 s for each flush",  |w| w.all_syncs_ms(1_000).applies_every_s(25),        "stays"),
+        ("a flush has raised its mean",   |w| w.all_syncs_ms(620).slow_entries().apply_ms(3_400, 5), "stays"),
+        ("it can't apply entries",        |w| w.all_syncs_ms(1_000).applies_every_s(60),        "to 2 at 40: Behind"),
+        ("its disk hangs",                |w| w.all_syncs_ms(1_000).syncs_every_s(60),          "to 2 at 8: Behind"),
+        ("only its own syncs are slow",   |w| w.syncs_ms(1_000, 2).applies_every_s(25),         "to 2 at 4: Slow"),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
 fn a_node_delays_its_campaigns_after_a_failed_election() {
     check(&[
         ("the first election",           |w| w.elections_at_s(&[1]),                            "stays"),
