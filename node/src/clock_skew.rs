@@ -36,7 +36,7 @@ use std::{
 use jangbu_raft_store::panics::poisoned;
 
 use crate::{
-    environment::Clock,
+    clock::Clock,
     log_time::{LogTime, Moment},
     metrics::Metrics,
     status::quorum,
@@ -195,7 +195,6 @@ fn contradicted_by(offsets: &[i128], members: usize, max: i128) -> Option<i128> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::environment::Environment;
 
     const MAX: i128 = 1_000;
 
@@ -211,7 +210,7 @@ mod tests {
     }
 
     fn with_still_clock() -> ClockSkew {
-        let clock = TrustedClock::new(&Environment { clock: Arc::new(Still), ..Environment::production() });
+        let clock = TrustedClock::new(Arc::new(Still), Arc::default());
         ClockSkew::new(Arc::new(clock), Metrics::new(1), Duration::from_secs(1))
     }
 

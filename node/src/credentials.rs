@@ -20,14 +20,12 @@ use jangbu_proto::{
     reason,
     token::{Bearer, BearerToken},
 };
-use jangbu_raft_store::StateReader;
 use jangbu_transport::{CertificateInfo, ConnectionInfo};
 use tokio::time::Instant;
 
 use crate::{
-    environment::Clock,
+    clock::Clock,
     error::{CallError, identity_suspended},
-    group::read_index::Reader,
     oidc::{Oidc, VerifiedJwt},
 };
 
@@ -43,33 +41,6 @@ pub trait Tokens: Send + Sync + 'static {
     fn has_caught_up(&self) -> bool;
     /// Waits until the replica has caught up. Blocks on a quorum.
     fn catch_up(&self, deadline: Instant) -> BoxFuture<'_, Result<(), CallError>>;
-}
-
-pub struct ReplicaTokens {
-    pub state: StateReader,
-    pub reader: Arc<Reader>,
-}
-
-impl Tokens for ReplicaTokens {
-    fn token(&self, id: &str) -> Option<Token> {
-        self.state.token(id)
-    }
-
-    fn is_suspended(&self, name: &str) -> bool {
-        self.state.read_suspension(|suspension| suspension.is_identity_suspended(name))
-    }
-
-    fn log_time_ns(&self) -> u64 {
-        self.state.applied().timestamp
-    }
-
-    fn has_caught_up(&self) -> bool {
-        self.reader.staleness().is_some()
-    }
-
-    fn catch_up(&self, deadline: Instant) -> BoxFuture<'_, Result<(), CallError>> {
-        Box::pin(self.reader.check(deadline))
-    }
 }
 
 /// What certificates and tokens are checked against.

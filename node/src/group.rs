@@ -23,6 +23,7 @@ pub mod read_index;
 pub mod scrubber;
 pub mod snapshot_schedule;
 pub mod stop_notice;
+pub mod tokens;
 pub mod verification;
 pub mod write;
 
@@ -46,7 +47,6 @@ use crate::{
         administration::Administration,
         applied_index::AppliedIndex,
         backup_lag::BackupLag,
-        digests::Digests,
         disk_space::DiskSpace,
         expiry::Expiry,
         leadership::Leadership,
@@ -210,7 +210,7 @@ impl Group {
 
     /// Starts the tasks that no caller waits for.
     fn start_upkeep(&self, process: &Process, proposer: Arc<Proposer>, notices: mpsc::Receiver<PeerNotice>) {
-        let Process { config, peers, metrics, background, .. } = process;
+        let Process { peers, metrics, background, .. } = process;
         let expiry = Expiry {
             proposer,
             state: self.state.clone(),
@@ -218,16 +218,6 @@ impl Group {
             leadership: self.leadership.clone(),
             clock_skew: process.clock_skew.clone(),
             metrics: metrics.clone(),
-        };
-        let digests = Digests {
-            raft: self.raft.clone(),
-            peers: peers.clone(),
-            state: self.state.clone(),
-            clock_skew: process.clock_skew.clone(),
-            metrics: metrics.clone(),
-            disk_space: self.disk_space.clone(),
-            members: self.members.clone(),
-            every: Duration::from_millis(config.storage.digest_interval_ms),
         };
         let notice_handler = NoticeHandler {
             raft: self.raft.clone(),
@@ -238,7 +228,6 @@ impl Group {
             moved: false,
         };
         background.spawn(expiry.run());
-        background.spawn(digests.run());
         background.spawn(notice_handler.run());
         background.spawn(note_catching_up(self.reader.clone(), peers.common.clone()));
         background.spawn(peers.common.log_positions.clone().keep_stored());

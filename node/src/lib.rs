@@ -18,6 +18,7 @@
 pub mod api;
 pub mod authorization;
 pub mod call;
+pub mod clock;
 pub mod clock_skew;
 pub mod config;
 pub mod credentials;
@@ -27,6 +28,7 @@ pub mod environment;
 pub mod error;
 pub mod group;
 pub mod identity;
+pub mod integrity;
 pub mod leadership;
 pub mod limits;
 pub mod loading;

@@ -26,7 +26,7 @@ pub const SLOWER_BY: u64 = 10;
 pub struct Moment {
     /// The nanoseconds since the Unix epoch.
     pub time_ns: u64,
-    /// The reading of [`Clock::uptime_ns`](crate::environment::Clock::uptime_ns).
+    /// The reading of [`Clock::uptime_ns`](crate::clock::Clock::uptime_ns).
     pub uptime_ns: u64,
 }
 

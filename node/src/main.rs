@@ -16,8 +16,9 @@ use std::{
 use clap::Parser;
 use jangbu_node::{
     Environment, Node, NodeConfig,
+    clock::system_time,
     config::{CacheSizes, ENVIRONMENT_PREFIX, LogFormat, Logging},
-    environment::{LinesLost, Term, system_time},
+    environment::{LinesLost, Term},
     process_stats::{memory_limit_bytes, raise_max_fds},
     systemd::ServiceManager,
     tls::TlsIdentity,

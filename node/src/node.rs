@@ -53,9 +53,9 @@ use crate::{
     config::NodeConfig,
     environment::{Environment, draw_id},
     error::NodeError,
-    group::{CHECK_FILES_EVERY, Group, scrubber::Scrubber, stop_notice},
+    group::{CHECK_FILES_EVERY, Group, stop_notice},
     identity::Identity,
-    leadership,
+    integrity, leadership,
     loading::log_while_loading,
     monitoring::MonitoringPort,
     peers::{GROUP, NOTICES_MAX, PeerNotice},
@@ -214,12 +214,9 @@ impl Node {
                 return Ok(Opened::NeedsRepair { setup, damage });
             }
         };
+        integrity::start(&group);
         leadership::start(&group);
         process.background.spawn(group.clone().log_changes());
-        process.background.spawn(Scrubber { process: process.clone(), group: group.clone() }.run());
-        process.background.spawn(repair::repair_when_damaged(process.clone(), group.clone()));
-        process.background.spawn(repair::confirm_copied_state(process.clone(), group.clone()));
-        process.background.spawn(repair::save_digests(process.clone(), group.clone()));
         if let Some(tls) = tls {
             process.background.spawn(group.outcomes.clone().follow_handshakes(tls.rejected_client_handshakes()));
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));

@@ -41,7 +41,7 @@ use self::{
 };
 use crate::{
     authorization::Authorization,
-    environment::Clock,
+    clock::Clock,
     error::CallError,
     metrics::Metrics,
     outcome_labels::{Rejection, WriteOutcome},

@@ -4,7 +4,7 @@
 //! network                      implements openraft's network traits
 //! append, heartbeat            send entries and heartbeats
 //! snapshot_sender, _receiver   transfer snapshots to a replica that is too far behind to catch up from the log
-//! conditions                   asks the voters whether they are fit to lead
+//! conditions, digests          ask the members about their fitness, their state, their clock and their disk
 //! envelope                     checks the identities of both ends of each call
 //! convert, errors              convert between openraft's types and messages, and map errors
 //! link_health                  extends timeouts on a slow link, and tracks failed calls to the leader
@@ -32,6 +32,7 @@
 pub mod append;
 pub mod conditions;
 pub mod convert;
+pub mod digests;
 pub mod envelope;
 pub mod errors;
 pub mod heartbeat;
@@ -185,7 +186,7 @@ impl Peers {
             was_called_by_leader: watch::Sender::new(false),
             identity,
             timings,
-            clock: TrustedClock::new(environment),
+            clock: environment.trusted_clock(),
             follower_logs: FollowerLogs::default(),
             outgoing_snapshots: Arc::default(),
             urgent_purge_index: AtomicU64::new(0),

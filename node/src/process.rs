@@ -75,7 +75,7 @@ impl Process {
         let identity = Arc::new(identity);
         let metrics = Metrics::new(config.node_id);
         let limits = &config.limits;
-        let clock = Arc::new(TrustedClock::new(&environment));
+        let clock = Arc::new(environment.trusted_clock());
         let to_nodes = tls.map(|tls| tls.peer_transport(environment.transport.clone()));
         let timings = config.network.timings();
         let latency_target = if limits.overload_control { Some(timings.latency_target) } else { None };

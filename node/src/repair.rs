@@ -45,8 +45,8 @@ use self::{
 use crate::{
     config::NodeConfig,
     error::NodeError,
-    group::{Group, digests, log_readers::LogReaders},
-    peers::Purpose,
+    group::{Group, log_readers::LogReaders},
+    peers::{Purpose, digests},
     process::Process,
     status::quorum,
 };

@@ -31,8 +31,8 @@ use tokio::{
 };
 
 use crate::{
+    clock::Clock,
     config::{NodeConfig, TlsFiles},
-    environment::Clock,
     error::NodeError,
     metrics::{CLIENTS, Metrics, PEERS},
 };

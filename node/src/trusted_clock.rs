@@ -11,7 +11,7 @@ use jangbu_proto::{cluster::v1::TimeReference, reason};
 use jangbu_raft_store::panics::poisoned;
 
 use crate::{
-    environment::{Clock, Environment},
+    clock::Clock,
     error::CallError,
     log_time::Moment,
     trusted_time::{Reference, TrustedTime},
@@ -41,9 +41,8 @@ impl Clock for TrustedClock {
 }
 
 impl TrustedClock {
-    /// Returns the trusted clock of an environment. All clocks of one environment share their state.
-    pub fn new(environment: &Environment) -> Self {
-        Self { machine: environment.clock.clone(), trusted_time: environment.trusted_time.clone() }
+    pub fn new(machine: Arc<dyn Clock>, trusted_time: Arc<Mutex<TrustedTime>>) -> Self {
+        Self { machine, trusted_time }
     }
 
     /// Returns how far the machine's clock is ahead of the trusted time. It is zero unless a jump is being ignored.

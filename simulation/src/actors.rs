@@ -32,7 +32,7 @@ use std::{cell::RefCell, ops::RangeFrom, rc::Rc, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use jangbu_client::{Client, ClientConfig};
-use jangbu_node::environment::{Clock, Entropy};
+use jangbu_node::{clock::Clock, environment::Entropy};
 use jangbu_proto::cluster::v1::StatusRequest;
 use tokio::time::{Instant, sleep};
 

@@ -23,7 +23,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream};
-use jangbu_node::environment::{Clock, Entropy};
+use jangbu_node::{clock::Clock, environment::Entropy};
 use jangbu_proto::token::BearerToken;
 use jangbu_raft_store::blocking::{Blocking, LANES, Lane, Work};
 use jangbu_transport::{Http2Settings, Incoming, Io, Listener, TokenSource, Transport};

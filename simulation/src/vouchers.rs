@@ -32,7 +32,7 @@ use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use futures_util::future::{join, join5};
 use jangbu_client::{Client, ClientConfig};
-use jangbu_node::environment::Clock;
+use jangbu_node::clock::Clock;
 use jangbu_vouchers::{
     audit::Audit,
     bank::file::{PayoutFile, Row},

@@ -30,8 +30,8 @@ use tonic::{
 use super::status::to_status;
 use crate::{
     authorization::Authorization,
+    clock::Clock,
     credentials::verify,
-    environment::Clock,
     error::CallError,
     peers::envelope::{self, EnvelopeCheck, PeerIdentity},
 };

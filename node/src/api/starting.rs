@@ -12,7 +12,7 @@ use tonic::{Status, metadata::MetadataMap};
 
 use super::{authentication::authenticate_peer, status::to_status};
 use crate::{
-    environment::Clock,
+    clock::Clock,
     error::CallError,
     peers::{Common, envelope},
 };

@@ -22,25 +22,22 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use jangbu_proto::{
-    cluster::v1::{DigestsReply, DigestsRequest},
-    entry::NodeInfo,
-};
-use jangbu_raft_store::{DigestHistory, Raft, StateReader, type_config::StoredMembership};
+use jangbu_proto::entry::NodeInfo;
+use jangbu_raft_store::{Raft, StateReader};
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, sleep, timeout};
-use tonic::{Response, Status};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     clock_skew::ClockSkew,
     group::disk_space::DiskSpace,
     identity::hex,
     metrics::Metrics,
-    peers::{Peers, Purpose, envelope},
+    peers::{
+        Peers,
+        digests::{ask, digests_of, polled_members},
+    },
     status::{members::Members, quorum},
 };
-
-const ASK_LIMIT: Duration = Duration::from_secs(2);
 
 type Digest = [u8; 16];
 
@@ -65,7 +62,7 @@ impl Digests {
     }
 
     /// Asks the other members once, and passes the voters' clocks and disk reports on. Then compares their digests with
-    /// this replica's, and fences it if it is outvoted. Blocks on the members, at most for `ASK_LIMIT`.
+    /// this replica's, and fences it if it is outvoted. Blocks on the members.
     async fn compare(&self) {
         let members = self.members();
         let clock = self.clock_skew.read();
@@ -140,43 +137,6 @@ impl Digests {
             |id: u64| id == self.peers.common.identity.node_id || membership.voter_ids().any(|voter| voter == id);
         membership.nodes().filter(|(id, _)| counts(**id)).map(|(id, node)| (*id, node.clone())).collect()
     }
-}
-
-/// Returns the other voters and learners. Read replicas aren't trusted, so they are never asked.
-pub fn polled_members(peers: &Peers, membership: &StoredMembership) -> Vec<(u64, NodeInfo)> {
-    let others = membership.nodes().filter(|(id, _)| **id != peers.common.identity.node_id);
-    others.filter(|(_, node)| !node.read_replica).map(|(id, node)| (*id, node.clone())).collect()
-}
-
-/// Asks a peer for all the digests that it has kept. Returns `None` unless the peer responds in time.
-pub async fn ask_for_history(peers: &Peers, id: u64, node: &NodeInfo) -> Option<DigestHistory> {
-    digests_of(ask(peers, id, node, true).await?)
-}
-
-/// Asks a peer for its digests. Returns `None` unless the peer responds in time.
-pub async fn ask(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -> Option<DigestsReply> {
-    call(peers, id, node, with_history).await?.ok()
-}
-
-/// Calls `Digests`, and returns the reply or the error. Returns `None` if neither arrives in time.
-pub async fn call(peers: &Peers, id: u64, node: &NodeInfo, with_history: bool) -> Option<Result<DigestsReply, Status>> {
-    let link = peers.link(id, node, Purpose::Control);
-    // A peer that is starting reads only the header (`api/starting.rs`).
-    let request =
-        envelope::in_header(&link.envelope(), DigestsRequest { envelope: Some(link.envelope()), with_history });
-    let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;
-    match &reply {
-        // A starting node asks before it votes or serves, so it never acts on a jump that its peers are ignoring.
-        Ok(reply) => reply.get_ref().time_reference.iter().for_each(|reference| peers.common.clock.adopt(reference)),
-        // Learners send no other requests: a refusal here is how a removed one learns of its removal.
-        Err(status) => link.note_refusal(status),
-    }
-    Some(reply.map(Response::into_inner))
-}
-
-/// Returns the digests of a reply by log index, or `None` if one of them has the wrong length.
-fn digests_of(reply: DigestsReply) -> Option<BTreeMap<u64, Digest>> {
-    reply.digests.into_iter().map(|at| Some((at.log_index, at.digest[..].try_into().ok()?))).collect()
 }
 
 #[derive(Debug, PartialEq, Eq)]

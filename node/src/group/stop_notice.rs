@@ -35,8 +35,7 @@ use tonic::Code;
 
 use crate::{
     error::NodeError,
-    group::digests,
-    peers::{Common, PeerNotice, Peers, convert},
+    peers::{Common, PeerNotice, Peers, convert, digests},
 };
 
 /// How often a node checks that it is still in the membership that it has applied. Long enough for the response of a

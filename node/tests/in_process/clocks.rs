@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use jangbu_node::{Environment, environment::Clock};
+use jangbu_node::{Environment, clock::Clock};
 use jangbu_proto::{
     cluster::v1::{AddMemberRequest, MoveLeaderRequest},
     jangbu::v1::{CreateTransfersRequest, Transfer},

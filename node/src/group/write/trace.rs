@@ -24,7 +24,7 @@ use opentelemetry_sdk::trace::Span;
 
 use super::ProposalOutcome;
 use crate::{
-    environment::system_time,
+    clock::system_time,
     error::CallError,
     traces::{self, FORWARDED_MAX, TraceContext, Traces},
 };
