@@ -6,10 +6,13 @@ pub mod authentication;
 pub mod backup;
 pub mod client_gate;
 pub mod cluster_check;
+#[cfg(test)]
+mod documented_tables;
 pub mod early_refusal;
 pub mod handshake_gate;
 pub mod http;
 pub mod ledger;
+pub mod monitoring;
 pub mod operator;
 pub mod peer;
 pub mod starting;

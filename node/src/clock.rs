@@ -1,5 +1,10 @@
 //! The machine's clocks, and the times that a node derives from them.
 
+pub mod log_time;
+pub mod skew;
+pub mod trusted_clock;
+pub mod trusted_time;
+
 use std::time::SystemTime;
 
 /// The clocks that log time depends on (`log_time.rs`).

@@ -17,10 +17,8 @@ use jangbu_transport::{TcpTransport, Transport};
 use tokio::runtime::Handle;
 
 use crate::{
-    clock::{Clock, SystemClock},
-    traces::Traces,
-    trusted_clock::TrustedClock,
-    trusted_time::TrustedTime,
+    clock::{Clock, SystemClock, trusted_clock::TrustedClock, trusted_time::TrustedTime},
+    telemetry::traces::Traces,
 };
 
 /// The parts of the outside world that a node depends on. An environment is cheap to clone.

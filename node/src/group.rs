@@ -9,22 +9,21 @@ pub mod administration;
 pub mod applied_index;
 pub mod backup_lag;
 pub mod declarations;
-pub mod digests;
 pub mod disk_space;
 pub mod expiry;
-pub mod leadership;
+pub mod known_leader;
 pub mod log_readers;
 pub mod log_time_ahead;
 pub mod membership;
 mod observation;
+pub mod outcomes;
 pub mod pending_recovery;
 pub mod quotas;
 pub mod read_index;
-pub mod scrubber;
+pub mod snapshot_receiver;
 pub mod snapshot_schedule;
 pub mod stop_notice;
 pub mod tokens;
-pub mod verification;
 pub mod write;
 
 use std::{
@@ -49,18 +48,19 @@ use crate::{
         backup_lag::BackupLag,
         disk_space::DiskSpace,
         expiry::Expiry,
-        leadership::Leadership,
+        known_leader::Leadership,
         log_time_ahead::LogTimeAhead,
         membership::Membership,
+        outcomes::Outcomes,
         pending_recovery::RecoveryGuard,
         quotas::QuotaCheck,
         read_index::Reader,
+        snapshot_receiver::SnapshotReception,
         snapshot_schedule::SnapshotSchedule,
         stop_notice::NoticeHandler,
         write::{batcher::Batcher, proposer::Proposer},
     },
-    outcomes::Outcomes,
-    peers::{Common, PeerNotice, envelope::EnvelopeCheck, network::Network, snapshot_receiver::SnapshotReception},
+    peers::{Common, PeerNotice, envelope::EnvelopeCheck, network::Network},
     process::Process,
     status::members::Members,
 };
@@ -125,7 +125,7 @@ impl Group {
         let raft = raft.map_err(|error| NodeError::RaftStopped(error.to_string()))?;
 
         let was_called = peers.common.was_called_by_leader.subscribe();
-        let leadership = leadership::watch(&raft, was_called, metrics.clone(), environment.term.clone(), background);
+        let leadership = known_leader::watch(&raft, was_called, metrics.clone(), environment.term.clone(), background);
         let applied = AppliedIndex::watch(&raft, background);
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone(), log_stats.clone());

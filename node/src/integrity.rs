@@ -1,12 +1,14 @@
 //! Finds damage in this replica's state, and repairs it.
 
+pub mod digests;
+pub mod repair;
+pub mod scrubber;
+pub mod verification;
+
 use std::{sync::Arc, time::Duration};
 
-use crate::{
-    group::{Group, digests::Digests, scrubber::Scrubber},
-    process::Process,
-    repair,
-};
+use self::{digests::Digests, scrubber::Scrubber};
+use crate::{group::Group, process::Process};
 
 /// Starts the tasks of this module.
 pub fn start(group: &Arc<Group>) {

@@ -9,7 +9,7 @@
 //! `policy.rs` has all rules for a leader whose process runs. `fast_failover.rs` starts an election as soon as the
 //! leader's process has exited.
 //!
-//! Not here: which node leads (`group/leadership.rs`), and the transfer at shutdown (`node.rs`).
+//! Not here: which node leads (`group/known_leader.rs`), and the transfer at shutdown (`node.rs`).
 
 mod fast_failover;
 mod policy;

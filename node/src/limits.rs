@@ -3,7 +3,7 @@
 //! A *tenant* is a caller whose access is restricted to specific ledgers. A *read slot* is a permit for one read in
 //! progress.
 //!
-//! [`admission::Admission`] takes a call through these stages, in this order:
+//! `service/admission.rs` takes a call through these stages, in this order:
 //!
 //! For a write (`admit_write`):
 //! 1. The node must be able to serve one more call within its latency target (`concurrency.rs`).
@@ -23,13 +23,10 @@
 //!
 //! Invariants
 //! * A refused call has no effect.
-//! * In this directory, only `admission.rs` depends on `process.rs` and `group.rs`. The dependency runs the other way
-//!   for the remaining files, which define counters that `process.rs` and `group.rs` use.
 //!
 //! Not here: limits on connections (`lib/transport`), and each identity's rate limit (`authorization.rs`).
 //! docs/internals/overload.md has a diagram of all limits, from the client to the leader.
 
-pub mod admission;
 pub mod concurrency;
 pub mod per_identity;
 pub mod tenant;

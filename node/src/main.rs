@@ -16,13 +16,15 @@ use std::{
 use clap::Parser;
 use jangbu_node::{
     Environment, Node, NodeConfig,
+    auth::tls::TlsIdentity,
     clock::system_time,
     config::{CacheSizes, ENVIRONMENT_PREFIX, LogFormat, Logging},
     environment::{LinesLost, Term},
-    process_stats::{memory_limit_bytes, raise_max_fds},
-    systemd::ServiceManager,
-    tls::TlsIdentity,
-    traces::Exporter,
+    node::systemd::ServiceManager,
+    telemetry::{
+        process_stats::{memory_limit_bytes, raise_max_fds},
+        traces::Exporter,
+    },
 };
 use jangbu_raft_store::{
     StoreEnv,

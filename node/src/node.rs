@@ -33,6 +33,9 @@
 //!
 //! Not here: signals and files (`main.rs`).
 
+pub mod ports;
+pub mod systemd;
+
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
@@ -50,19 +53,18 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    api::monitoring::MonitoringPort,
+    auth::tls::TlsIdentity,
     config::NodeConfig,
     environment::{Environment, draw_id},
     error::NodeError,
     group::{CHECK_FILES_EVERY, Group, stop_notice},
-    identity::Identity,
-    integrity, leadership,
-    loading::log_while_loading,
-    monitoring::MonitoringPort,
-    peers::{GROUP, NOTICES_MAX, PeerNotice},
-    ports::{Listeners, bind_peer_port, close_connections, open_monitoring, serve_while_starting},
+    integrity::{self, repair},
+    leadership,
+    node::ports::{Listeners, bind_peer_port, close_connections, open_monitoring, serve_while_starting},
+    peers::{GROUP, NOTICES_MAX, PeerNotice, identity::Identity},
     process::Process,
-    repair,
-    tls::TlsIdentity,
+    telemetry::loading::log_while_loading,
 };
 
 /// How long the last tasks may take to end once they are stopped.

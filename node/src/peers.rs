@@ -3,9 +3,9 @@
 //! ```text
 //! network                      implements openraft's network traits
 //! append, heartbeat            send entries and heartbeats
-//! snapshot_sender, _receiver   transfer snapshots to a replica that is too far behind to catch up from the log
+//! snapshot_sender              sends snapshots to a replica that is too far behind to catch up from the log
 //! conditions, digests          ask the members about their fitness, their state, their clock and their disk
-//! envelope                     checks the identities of both ends of each call
+//! identity, envelope           know this node's identity, and check the identities of both ends of each call
 //! convert, errors              convert between openraft's types and messages, and map errors
 //! link_health                  extends timeouts on a slow link, and tracks failed calls to the leader
 //! log_positions, lost_entries  detect a node whose disk was rolled back
@@ -36,6 +36,7 @@ pub mod digests;
 pub mod envelope;
 pub mod errors;
 pub mod heartbeat;
+pub mod identity;
 pub mod link_health;
 pub mod log_positions;
 pub mod lost_entries;
@@ -45,7 +46,6 @@ pub mod newcomers;
 pub mod old_nodes;
 pub mod read_replica;
 pub mod refusals;
-pub mod snapshot_receiver;
 pub mod snapshot_sender;
 
 use std::{
@@ -84,7 +84,7 @@ use self::{
     lost_entries::FollowerLogs,
     snapshot_sender::OutgoingSnapshots,
 };
-use crate::{config::Timings, environment::Environment, identity::Identity, trusted_clock::TrustedClock};
+use crate::{clock::trusted_clock::TrustedClock, config::Timings, environment::Environment, peers::identity::Identity};
 
 /// The only Raft group at present. Every path, record and call names it already.
 pub const GROUP: u32 = 0;
@@ -128,7 +128,7 @@ pub struct Common {
     pub clock: TrustedClock,
     pub follower_logs: FollowerLogs,
     pub log_positions: Arc<LogPositions>,
-    /// Whether a leader has called this node since it started (`group/leadership.rs`).
+    /// Whether a leader has called this node since it started (`group/known_leader.rs`).
     pub was_called_by_leader: watch::Sender<bool>,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
     /// The last entry of a purge that must not wait for a slow peer, because the disk is filling or a segment is

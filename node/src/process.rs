@@ -15,19 +15,17 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    clock_skew::ClockSkew,
+    auth::tls::TlsIdentity,
+    clock::{skew::ClockSkew, trusted_clock::TrustedClock},
     config::NodeConfig,
     environment::Environment,
     error::NodeError,
-    identity::Identity,
     limits::{
         concurrency::ConcurrencyLimit, per_identity::IdentityLimit, tenant_reads::TenantReads,
         write_capacity::WriteCapacity,
     },
-    metrics::Metrics,
-    peers::{PeerNotice, Peers},
-    tls::TlsIdentity,
-    trusted_clock::TrustedClock,
+    peers::{PeerNotice, Peers, identity::Identity},
+    telemetry::metrics::Metrics,
 };
 
 /// The most long polls of one identity. Each poll reads again whenever entries were applied, and a consumer needs one.

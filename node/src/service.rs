@@ -15,6 +15,8 @@
 //! (`ledger`).
 
 mod account_list;
+pub mod admission;
+pub mod call;
 mod change_events;
 mod event_status;
 mod ledgers;
@@ -50,10 +52,10 @@ pub use self::{
     statement::{StatementAccount, StatementQuery},
     transactions::CreatedSteps,
 };
-pub use crate::call::CallContext;
+pub use crate::service::call::CallContext;
 use crate::{
-    authorization::Authorization,
-    clock_skew::ClockSkew,
+    auth::authorization::Authorization,
+    clock::skew::ClockSkew,
     error::{CallError, writes_suspended},
     group::{
         Group,
@@ -61,11 +63,9 @@ use crate::{
         read_index::{ReadAt, Reader},
         write::batcher::Batcher,
     },
-    limits::{
-        admission::{Admission, QUERY_ITEMS, ReadCost, ReadSource},
-        tenant::Scope,
-    },
+    limits::tenant::Scope,
     process::Process,
+    service::admission::{Admission, QUERY_ITEMS, ReadCost, ReadSource},
 };
 
 /// The operations that clients can call on one group.

@@ -15,7 +15,7 @@
 //!   or the confirmation of a read, asks for one.
 //!
 //! Not here: taking the snapshot (`group/observation.rs`), polling the members (`leadership/task.rs`,
-//! `group/digests.rs`), and the health of the whole cluster (`ops/cluster/src/problems.rs`).
+//! `integrity/digests.rs`), and the health of the whole cluster (`ops/cluster/src/problems.rs`).
 
 pub mod changes;
 pub mod delays;

@@ -6,7 +6,7 @@
 //! * Every list in a request of `jangbu.v1.Ledger` is in [`list_of`]; a test compares that with the descriptors. The
 //!   exception is a request of steps, whose nested lists `codec/steps.rs` counts.
 //!
-//! Not here: requests of operators, which are limited to a few KiB (`node/src/ports.rs`).
+//! Not here: requests of operators, which are limited to a few KiB (`node/src/node/ports.rs`).
 
 pub(crate) mod steps;
 

@@ -14,7 +14,7 @@
 //! * Nothing is granted by default: no role without `roles`, no ledger without `ledgers`.
 //! * A URI parses to the identity that it was written from, or fails with the name of the malformed part.
 //!
-//! Not here: which role a call requires (`node/src/authorization.rs`), how certificates are verified
+//! Not here: which role a call requires (`node/src/auth/authorization.rs`), how certificates are verified
 //! (`lib/transport/src/tls.rs`).
 
 use std::{fmt, str::FromStr, sync::Arc};

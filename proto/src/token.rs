@@ -9,7 +9,7 @@
 //! * Nothing here shows the secret but [`BearerToken::to_secret`].
 //!
 //! Not here: what a token grants and for how long (`cluster.v1.Token`), where it is checked
-//! (`node/src/credentials.rs`).
+//! (`node/src/auth/credentials.rs`).
 
 use std::{fmt, fmt::Write as _};
 

@@ -10,7 +10,7 @@
 //! * An error repeats nothing of the token.
 //! * Nothing here reads a clock, a file or the network.
 //!
-//! Not here: what a token grants (`node/src/oidc.rs`).
+//! Not here: what a token grants (`node/src/auth/oidc.rs`).
 
 mod claim;
 mod keys;

@@ -1,6 +1,6 @@
 //! Credentials of a program (certificate or token), and the connections that they open.
 //!
-//! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued (`issuer.rs`).
+//! Not here: what they allow (`node/src/auth/authorization.rs`), how certificates are issued (`issuer.rs`).
 
 use std::{
     fs, io,

@@ -9,7 +9,7 @@
 //! * After a CA was removed, no byte is read from or written to an end that only this CA had signed for:
 //!   its connection fails at its next use, whichever end has opened it.
 //!
-//! Not here: what the holder of a certificate may do (`node/src/authorization.rs`).
+//! Not here: what the holder of a certificate may do (`node/src/auth/authorization.rs`).
 
 #[cfg(feature = "server")]
 mod acceptor;

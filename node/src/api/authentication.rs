@@ -29,9 +29,8 @@ use tonic::{
 
 use super::status::to_status;
 use crate::{
-    authorization::Authorization,
+    auth::{authorization::Authorization, credentials::verify},
     clock::Clock,
-    credentials::verify,
     error::CallError,
     peers::envelope::{self, EnvelopeCheck, PeerIdentity},
 };
@@ -237,7 +236,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{
+    use crate::auth::{
         authorization::ClientAuthorizer,
         credentials::{Credentials, Tokens},
     };

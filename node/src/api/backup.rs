@@ -55,7 +55,7 @@ use tonic::{Status, Streaming};
 
 use super::status::to_status;
 use crate::{
-    authorization::Authorization,
+    auth::authorization::Authorization,
     error::CallError,
     group::{Group, log_readers::LogReader, read_index::check_has_state},
     peers::snapshot_sender::OutgoingSnapshots,

@@ -17,12 +17,14 @@ use super::{
     status::to_status,
 };
 use crate::{
-    authorization::{Authorization, ClientAuthorizer},
+    auth::{
+        authorization::{Authorization, ClientAuthorizer},
+        operations::{self, is_write},
+    },
     error::CallError,
-    identity::Identity,
-    operations::{self, is_write},
-    outcome_labels::{Rejection, WriteOutcome},
-    outcomes::Outcomes,
+    group::outcomes::Outcomes,
+    peers::identity::Identity,
+    telemetry::outcome_labels::{Rejection, WriteOutcome},
 };
 
 const LEDGER_CALLS: &str = "/jangbu.v1.Ledger/";

@@ -22,14 +22,16 @@ use prost::Message as _;
 
 use super::status::to_status;
 use crate::{
+    auth::operations,
     limits::{
-        admission::QUERY_ITEMS,
         concurrency::{ConcurrencyLimit, Demand, Refused},
         tenant::Scope,
     },
-    metrics::{self, Metrics},
-    operations,
-    outcome_labels::WriteOutcome,
+    service::admission::QUERY_ITEMS,
+    telemetry::{
+        metrics::{self, Metrics},
+        outcome_labels::WriteOutcome,
+    },
 };
 
 const CREATE_TRANSFERS: &str = operations::CREATE_TRANSFERS.grpc_path;

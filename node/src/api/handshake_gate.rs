@@ -9,8 +9,8 @@ use jangbu_transport::{ConnectionGate, ConnectionInfo};
 
 use crate::{
     limits::concurrency::{ClientPort, ConcurrencyLimit},
-    metrics::{self, Metrics},
     process::Process,
+    telemetry::metrics::{self, Metrics},
 };
 
 /// Returns the gate that limits a port's TLS handshakes.

@@ -44,11 +44,13 @@ use self::{
 };
 use super::{client_gate::ClientGate, deadline_within, handshake_gate::handshake_gate, status::span_error};
 use crate::{
-    authorization::Authorization,
+    auth::{
+        authorization::Authorization,
+        operations::{Endpoint, Operation},
+    },
     error::CallError,
+    group::outcomes::TrackedCall,
     limits::concurrency::ClientPort,
-    operations::{Endpoint, Operation},
-    outcomes::TrackedCall,
     process::Process,
     service::{CallContext, LedgerService},
 };

@@ -28,17 +28,21 @@ use super::{
     status::{span_error, to_status},
 };
 use crate::{
-    authorization::Authorization,
+    auth::{
+        authorization::Authorization,
+        operations::{self, Operation},
+    },
     error::CallError,
-    group::read_index::ReadAt,
-    operations::{self, Operation},
-    outcomes::{Outcomes, TrackedCall},
+    group::{
+        outcomes::{Outcomes, TrackedCall},
+        read_index::ReadAt,
+    },
     process::Process,
     service::{
         AccountListQuery, CallContext, Created, CreatedSteps, CreatedTransfer, LedgerService, Resolved,
         StatementAccount, StatementQuery,
     },
-    traces::Parent,
+    telemetry::traces::Parent,
 };
 
 #[derive(Clone)]

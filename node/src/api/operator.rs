@@ -28,12 +28,12 @@ use super::{
     verification_deadline,
 };
 use crate::{
-    authorization::Authorization,
+    auth::authorization::Authorization,
     error::{CallError, identity_suspended},
-    group::{Group, administration::Actor, leadership::Route, read_index::check_has_state, verification::Verifier},
+    group::{Group, administration::Actor, known_leader::Route, read_index::check_has_state},
+    integrity::{repair::recent_repairs_count, verification::Verifier},
     peers::{Link, Purpose, envelope},
     process::Process,
-    repair::recent_repairs_count,
 };
 
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 use jangbu_proto::reason;
 use tonic::{Code, Status};
 
-use crate::{error::CallError, traces::SpanError};
+use crate::{error::CallError, telemetry::traces::SpanError};
 
 pub fn code(error: &CallError) -> Code {
     match error {

@@ -48,7 +48,7 @@ use crate::{
     error::{CallError, identity_suspended},
     group::{
         declarations::check_change_by_tenant,
-        leadership::Route,
+        known_leader::Route,
         membership::Membership,
         read_index::Reader,
         write::proposer::{Proposer, Unapplied},

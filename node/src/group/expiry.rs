@@ -15,13 +15,13 @@ use tokio::{
 };
 
 use crate::{
-    clock_skew::ClockSkew,
+    clock::skew::ClockSkew,
     group::{
         applied_index::AppliedIndex,
-        leadership::Leadership,
+        known_leader::Leadership,
         write::{ProposalOutcome, proposer::Proposer},
     },
-    metrics::Metrics,
+    telemetry::metrics::Metrics,
 };
 
 /// The longest sleep until the next check. Meanwhile log time may jump, or a new transfer may be due sooner.

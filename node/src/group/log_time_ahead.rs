@@ -25,7 +25,10 @@ use jangbu_raft_store::{
 use prost::Message as _;
 use tokio::time::sleep;
 
-use crate::{clock_skew::ClockSkew, log_time::SLOWER_BY, process::Process, trusted_clock::TrustedClock};
+use crate::{
+    clock::{log_time::SLOWER_BY, skew::ClockSkew, trusted_clock::TrustedClock},
+    process::Process,
+};
 
 /// The largest lead that needs no acknowledgement. It equals the largest jump of a clock that is followed.
 const AHEAD_MAX: Duration = Duration::from_secs(60);

@@ -63,11 +63,10 @@ use crate::{
     environment::{Entropy, draw_id},
     error::CallError,
     group::{
-        leadership::{self, Leadership, Route},
+        known_leader::{self, Leadership, Route},
         write::proposer::Proposer,
     },
-    identity::Identity,
-    peers::{Peers, envelope},
+    peers::{Peers, envelope, identity::Identity},
 };
 
 /// The most entries that a node may lack when it is promoted or takes over the leadership.
@@ -145,7 +144,7 @@ impl Membership {
         }
         let mut leadership = self.leadership.clone();
         // The first entry is in this node's log, and takes effect whenever a leader is elected.
-        leadership::known(&mut leadership, deadline).await.ok_or_else(CallError::outcome_unknown)?;
+        known_leader::known(&mut leadership, deadline).await.ok_or_else(CallError::outcome_unknown)?;
         Ok(())
     }
 

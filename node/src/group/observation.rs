@@ -14,13 +14,13 @@ use tokio::time::{Instant, sleep};
 
 use super::{Group, membership::last_contact_age};
 use crate::{
+    auth::tls,
     process::Process,
     status::{
         changes::ChangeLog,
         delays::DelayTracker,
         local::{Follower, LocalStatus, PolicyStatus, RaftStatus, StorageStatus},
     },
-    tls,
 };
 
 /// How long a node reports that it has copied a deleted file back, so that periodic health checks see the problem.

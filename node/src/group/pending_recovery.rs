@@ -41,9 +41,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::administration::{Actor, Administration};
 use crate::{
     error::CallError,
-    identity::hex,
     peers::{
         Peers, Purpose,
+        identity::hex,
         old_nodes::{self, OldNodeCalls},
     },
 };

@@ -70,8 +70,8 @@ use crate::{
         disk_space::{DiskSpace, Reservation},
         read_index::Reader,
     },
-    metrics::Metrics,
     status::health::STALENESS_MAX,
+    telemetry::metrics::Metrics,
 };
 
 /// The number of events that a stale replica admits without knowing the usage. It covers the pending transfers of the

@@ -48,14 +48,14 @@ use crate::{
     error::CallError,
     group::{
         applied_index::AppliedIndex,
-        leadership::{self, Leadership, Route},
+        known_leader::{self, Leadership, Route},
         membership::answered_since,
     },
     limits::concurrency::ConcurrencyLimit,
-    metrics::{self, Metrics},
     peers::{Peers, Purpose, convert},
     process::{Process, Tasks},
     status::quorum,
+    telemetry::metrics::{self, Metrics},
 };
 
 /// The most rounds that run at the same time. Several may run, so that a slow round doesn't delay later reads.
@@ -406,7 +406,7 @@ impl ReadIndexClient {
     async fn confirmed(&self, deadline: Instant) -> Option<Confirmed> {
         let mut leadership = self.leadership.clone();
         loop {
-            let route = leadership::known(&mut leadership, deadline).await?;
+            let route = known_leader::known(&mut leadership, deadline).await?;
             let asked = Instant::now();
             let answer = match route {
                 Route::Here => self.ask_here().await,

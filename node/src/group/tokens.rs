@@ -7,7 +7,7 @@ use jangbu_proto::cluster::v1::Token;
 use jangbu_raft_store::StateReader;
 use tokio::time::Instant;
 
-use crate::{credentials::Tokens, error::CallError, group::read_index::Reader};
+use crate::{auth::credentials::Tokens, error::CallError, group::read_index::Reader};
 
 pub struct ReplicaTokens {
     pub state: StateReader,

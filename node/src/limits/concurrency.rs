@@ -64,7 +64,7 @@ use self::{
     shares::Shares,
     waiting::{Position, Waiter, Waiting},
 };
-use crate::{config::SLOW_SYNC, environment::Entropy, error::CallError, metrics::Metrics};
+use crate::{config::SLOW_SYNC, environment::Entropy, error::CallError, telemetry::metrics::Metrics};
 
 /// How often the limit is adjusted.
 const TICK: Duration = Duration::from_millis(100);

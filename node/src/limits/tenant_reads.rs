@@ -25,7 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use super::tenant::{Scope, Tenant};
 use crate::{
     error::CallError,
-    metrics::{self, Metrics},
+    telemetry::metrics::{self, Metrics},
 };
 
 /// How many queries of one tenant run at the same time. It is half the number of threads that read the disk.

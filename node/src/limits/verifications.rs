@@ -7,7 +7,7 @@
 //! All tenants (callers restricted to specific ledgers) share one budget, and unrestricted callers share another, so
 //! that tenants can't prevent an operator from running a verification.
 //!
-//! Not here: running a verification (`group/verification.rs`).
+//! Not here: running a verification (`integrity/verification.rs`).
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ use crate::{
     config::Limits,
     environment::Entropy,
     error::{CallError, shutting_down},
-    metrics::Metrics,
+    telemetry::metrics::Metrics,
 };
 
 /// Returns how full the queue may be, in tenths, for a request of this priority to be admitted.

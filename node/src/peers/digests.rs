@@ -1,6 +1,6 @@
 //! Asks a member for its digests. The reply also carries that member's clock, disk space, log position and membership.
 //!
-//! Not here: the periodic poll, and the comparison of the digests (`group/digests.rs`).
+//! Not here: the periodic poll, and the comparison of the digests (`integrity/digests.rs`).
 
 use std::time::Duration;
 

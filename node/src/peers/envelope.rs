@@ -59,7 +59,7 @@ use super::{
 };
 use crate::{
     error::{CallError, NodeError, Reason},
-    identity::{Identity, hex},
+    peers::identity::{Identity, hex},
 };
 
 /// The header that holds the envelope of a call of `cluster.v1.Operator`, whose messages have no field for it.

@@ -36,7 +36,7 @@ use jangbu_raft_store::{identity::SideFile, panics::poisoned};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::identity::Identity;
+use crate::peers::identity::Identity;
 
 pub struct LogPositions {
     identity: Arc<Identity>,

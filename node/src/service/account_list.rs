@@ -10,7 +10,7 @@ use super::{CallContext, LedgerService};
 use crate::{
     error::CallError,
     group::read_index::ReadAt,
-    limits::admission::{QUERY_ITEMS, ReadCost, ReadSource},
+    service::admission::{QUERY_ITEMS, ReadCost, ReadSource},
 };
 
 /// Selects a page of a ledger's accounts. All bounds are inclusive.

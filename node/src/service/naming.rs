@@ -18,7 +18,7 @@ use jangbu_proto::{
 use jangbu_raft_store::StateReader;
 
 use super::LedgerService;
-use crate::authorization::Authorization;
+use crate::auth::authorization::Authorization;
 
 /// Finds the names for one response. It looks up each account at most once.
 pub struct Namer<'a> {

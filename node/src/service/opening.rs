@@ -27,8 +27,8 @@ use super::{CallContext, Created, CreatedSteps, EventStatus, LedgerService};
 use crate::{
     error::{CallError, Reason},
     group::quotas,
-    limits::admission::{QUERY_ITEMS, ReadCost, ReadSource},
-    outcome_labels::WriteOutcome,
+    service::admission::{QUERY_ITEMS, ReadCost, ReadSource},
+    telemetry::outcome_labels::WriteOutcome,
 };
 
 /// The named accounts that a replica doesn't have, and those that it has with other fields than their kinds require.

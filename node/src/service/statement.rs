@@ -19,7 +19,7 @@ use jangbu_proto::{
 use jangbu_raft_store::{Read, StoreError};
 
 use super::{CallContext, LedgerService};
-use crate::{error::CallError, group::read_index::ReadAt, limits::admission::QUERY_ITEMS};
+use crate::{error::CallError, group::read_index::ReadAt, service::admission::QUERY_ITEMS};
 
 /// A page ends once it has read this many postings, which is about as many as other queries may return.
 const POSTINGS_MAX: usize = 8_000;

@@ -31,7 +31,7 @@ use super::{CallContext, LedgerService, only_reply};
 use crate::{
     error::CallError,
     group::{read_index::ReadAt, write::EntryReplies},
-    limits::admission::{QUERY_ITEMS, ReadCost, ReadSource},
+    service::admission::{QUERY_ITEMS, ReadCost, ReadSource},
 };
 
 /// The response to a request of steps that was applied.

@@ -4,7 +4,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use jangbu_node::{NodeConfig, config::CacheSizes, monitoring::PROOF_LIMIT};
+use jangbu_node::{NodeConfig, api::monitoring::PROOF_LIMIT, config::CacheSizes};
 use jangbu_proto::cluster::v1::Resource;
 use jangbu_raft_store::control::Quotas;
 use yaml_rust2::YamlLoader;

@@ -10,15 +10,17 @@ use jangbu_ledger::{
 };
 use jangbu_node::{
     Environment, NodeConfig,
-    authorization::{Authorization, ClientAuthorizer},
-    credentials::{Credentials, Tokens},
+    auth::{
+        authorization::{Authorization, ClientAuthorizer},
+        credentials::{Credentials, Tokens},
+        operations::GET_TRANSACTION,
+    },
     error::CallError,
     group::Group,
-    identity::Identity,
-    operations::GET_TRANSACTION,
+    peers::identity::Identity,
     process::Process,
     service::{CallContext, LedgerService},
-    traces::TraceContext,
+    telemetry::traces::TraceContext,
 };
 use jangbu_proto::{
     batch::{EVENTS_MAX, Operation, Packed, RECORD_BYTES},

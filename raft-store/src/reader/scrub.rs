@@ -11,7 +11,7 @@
 //!   existed.
 //! * Damage is reported only if two reads both show it. An error during a pass never stops the replica.
 //!
-//! Not here: the rate, and scrubbing the log (`node/src/group/scrubber.rs`).
+//! Not here: the rate, and scrubbing the log (`node/src/integrity/scrubber.rs`).
 
 use jangbu_raft_log::{
     blocking::{Lane, run_blocking},

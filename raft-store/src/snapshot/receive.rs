@@ -17,7 +17,7 @@
 //! * Files from an interrupted transfer are reused only if the new transfer has an identical manifest. Reused files are
 //!   verified again.
 //!
-//! Not here: the network stream (`node/src/peers/snapshot_receiver.rs`), and installing the snapshot (`install.rs`).
+//! Not here: the network stream (`node/src/group/snapshot_receiver.rs`), and installing the snapshot (`install.rs`).
 
 use std::{
     collections::BTreeMap,

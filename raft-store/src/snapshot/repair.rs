@@ -14,7 +14,7 @@
 //! * A log entry is removed only if the replacement already includes it, or if it conflicts with the replacement's
 //!   committed history.
 //!
-//! Not here: which peer is trusted, and fetching its snapshot (`node/src/repair.rs`).
+//! Not here: which peer is trusted, and fetching its snapshot (`node/src/integrity/repair.rs`).
 
 use std::{
     collections::BTreeMap,

@@ -14,7 +14,7 @@ use jangbu_node::{
     Environment, NodeConfig,
     config::{Advertise, Limits, Listen, Logging, StateOverrides, Storage, Tls, Tracing},
     environment::Term,
-    traces::Traces,
+    telemetry::traces::Traces,
 };
 use jangbu_raft_store::{
     StoreEnv,

@@ -34,9 +34,9 @@ use super::{
     problem::Problem,
 };
 use crate::{
+    auth::operations::Endpoint,
     error::CallError,
     group::read_index::ReadAt,
-    operations::Endpoint,
     service::{CallContext, Created, CreatedTransfer, EventOutcome, LedgerService},
 };
 

@@ -1,8 +1,8 @@
-//! Finds the route of an HTTP request in the table of operations (`node/src/operations.rs`).
+//! Finds the route of an HTTP request in the table of operations (`node/src/auth/operations.rs`).
 
 use jangbu_proto::identity::Roles;
 
-use crate::operations::{Endpoint, OPERATIONS, Operation, Route};
+use crate::auth::operations::{Endpoint, OPERATIONS, Operation, Route};
 
 /// The routes of the API's documentation. It holds no secret, so it is authorized as a health check, without any role.
 static DOCUMENTATION: Operation = Operation {
@@ -94,7 +94,7 @@ fn match_path<'a>(template: &str, path: &'a str) -> Option<Placeholders<'a>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authorization::{RequiredRoles, required_roles};
+    use crate::auth::authorization::{RequiredRoles, required_roles};
 
     #[test]
     fn each_route_is_found_by_its_method_and_path() {

@@ -21,8 +21,8 @@ use tonic::{Status, Streaming};
 use super::{LedgerApi, StreamCaller};
 use crate::{
     api::status::to_status,
+    auth::operations,
     error::{CallError, shutting_down},
-    operations,
     service::{CallContext, LedgerService},
 };
 

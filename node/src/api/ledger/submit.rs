@@ -29,10 +29,10 @@ use tonic::{Code, Status, Streaming};
 use super::{LedgerApi, StreamCaller, applied_at};
 use crate::{
     api::status::to_status,
+    auth::operations,
     error::{CallError, shutting_down},
-    operations,
-    outcome_labels::WriteOutcome,
     service::CallContext,
+    telemetry::outcome_labels::WriteOutcome,
 };
 
 /// The most steps of a stream that are being booked, or whose replies wait to be sent. A step of a few bytes can have

@@ -78,14 +78,13 @@ use super::{
 };
 use crate::{
     error::{CallError, shutting_down},
-    group::leadership::{Leadership, Route},
+    group::known_leader::{Leadership, Route},
     limits::{
         concurrency::ConcurrencyLimit,
         write_capacity::{QueueSlot, WriteCapacity},
     },
-    metrics::Metrics,
     process::Process,
-    traces::TraceContext,
+    telemetry::{metrics::Metrics, traces::TraceContext},
 };
 
 /// The size up to which requests share an entry, including their headers. It has room for 8,189 events without text. A

@@ -11,7 +11,7 @@
 //!   because it is returned before the append (raft_core.rs, `write_entries`, 0.10.2). Any other openraft error is
 //!   reported as an unknown outcome, including `LogEntryDiscarded` for an entry that was appended and then lost.
 //! * A node refuses to propose if its clock is known to be wrong and has never been confirmed by a majority since the
-//!   process started (`clock_skew.rs`). In all other cases, the node proposes regardless of its clock.
+//!   process started (`clock/skew.rs`). In all other cases, the node proposes regardless of its clock.
 //!
 //! Not here: checking that this node is the leader. Raft refuses the proposal if it isn't.
 
@@ -38,7 +38,7 @@ use openraft::{
 use prost::Message as _;
 
 use super::{EntryReplies, ProposalOutcome};
-use crate::clock_skew::ClockSkew;
+use crate::clock::skew::ClockSkew;
 
 pub struct Proposer {
     raft: Raft,

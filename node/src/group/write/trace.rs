@@ -26,7 +26,7 @@ use super::ProposalOutcome;
 use crate::{
     clock::system_time,
     error::CallError,
-    traces::{self, FORWARDED_MAX, TraceContext, Traces},
+    telemetry::traces::{self, FORWARDED_MAX, TraceContext, Traces},
 };
 
 /// A part of a request's way into the log.

@@ -23,7 +23,7 @@ use jangbu_proto::{
 
 use crate::{
     limits::tenant::{Scope, Tenant},
-    metrics,
+    telemetry::metrics,
 };
 
 /// The share of single posts and voids, as a multiple of the limit. They release money, so they are refused last.

@@ -14,7 +14,7 @@
 //! * The files of a command are created completely or not at all (`atomic_file`). Renewed files are replaced one by
 //!   one; after an interruption, renew them again.
 //!
-//! Not here: what an identity contains (`proto::identity`), how a node reloads certificates (`node/src/tls.rs`).
+//! Not here: what an identity contains (`proto::identity`), how a node reloads certificates (`node/src/auth/tls.rs`).
 
 use std::{
     net::IpAddr,

@@ -3,7 +3,7 @@
 //! Invariants
 //! * The secret is created here and shown once. The cluster stores only its hash.
 //!
-//! Not here: the format of tokens (`proto::token`), authentication (`node/src/authorization.rs`).
+//! Not here: the format of tokens (`proto::token`), authentication (`node/src/auth/authorization.rs`).
 
 use std::{
     path::{Path, PathBuf},

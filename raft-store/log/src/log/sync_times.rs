@@ -2,7 +2,7 @@
 //!
 //! The thread that syncs the log updates the histogram without a lock, and the metrics exporter reads it.
 //!
-//! Not here: exporting the histogram (`node/src/metrics/readings.rs`).
+//! Not here: exporting the histogram (`node/src/telemetry/metrics/readings.rs`).
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},

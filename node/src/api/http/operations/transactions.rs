@@ -25,7 +25,7 @@ use crate::{
         problem::Problem,
         routes::Placeholders,
     },
-    operations::StepEndpoint,
+    auth::operations::StepEndpoint,
     service::{CallContext, LedgerService, Resolved},
 };
 
