@@ -20,6 +20,7 @@ mod harness;
 mod health;
 mod histories;
 mod http;
+mod layers;
 mod marketplace;
 mod membership;
 mod metrics;
