@@ -47,18 +47,18 @@ tlog        spare     1        1      services/tlog docs/guides/transparency-log
 fraud       spare     2        1      services/fraud docs/guides/fraud.md
 vouchers    spare     10       2      services/vouchers tests/browser
 migration   spare     4        1      ops/migrate docs/guides/migrate.md docs/guides/migrate-journals.md
-console     spare     8        2      ops/console tests/browser tests/oidc
+console     spare     8        2      ops/console ops/cluster tests/browser tests/oidc
 deploy      spare     1        1      ops/deploy
-alerts      spare     8        1      ops/deploy/helm/files/alerts.yaml ops/cluster node/src/telemetry/metrics* node/src/health* tests/alerts
+alerts      spare     8        1      ops/deploy/helm/files/alerts.yaml ops/cluster node/src/telemetry/metrics* node/src/status tests/alerts
 compose     spare     1        3      compose.yaml ops/deploy/container tests/compose tests/image.sh
 crates      spare     1        3      Cargo.lock *Cargo.toml .config clients/rust
 budget      spare     9        1      bench/budget ledger proto raft-store
-baseline    spare     1        0      simulation node/src/group node/src/peers lib/transport
+baseline    spare     1        0      simulation node/src/group node/src/leadership node/src/peers lib/transport
 checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
 fuzz        spare     1        8      tests/fuzz proto ops/formats
-liveness    spare     9        1      node/src/group node/src/peers node/src/health.rs lib/transport ops/cluster/src/health.rs bench/lab/src/faults
-disks       spare     5        0      raft-store node/src/integrity/repair* node/src/integrity/scrubber.rs
+liveness    spare     9        1      node/src/group node/src/leadership node/src/peers node/src/status lib/transport ops/cluster/src/problems* bench/lab/src/faults
+disks       spare     5        0      raft-store node/src/integrity node/src/leadership
 recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recover* node/src/group/stop_notice.rs docs/operating/recovery.md
 upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh

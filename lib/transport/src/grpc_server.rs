@@ -4,8 +4,8 @@
 //! * A connection with too many unread responses gets no further calls until some are read (`unread_responses`).
 //! * A request is limited in time and memory until it has ended (`request_memory`).
 //!
-//! Not here: who may make which call (`node/src/auth/authorization.rs`), `grpc-timeout` (each service keeps the deadline
-//! itself, as only it can tell the caller whether anything was done).
+//! Not here: who may make which call (`node/src/auth/authorization.rs`), `grpc-timeout` (each service keeps the
+//! deadline itself, as only it can tell the caller whether anything was done).
 
 use std::{future::ready, sync::Arc, time::Duration};
 

@@ -9,8 +9,9 @@
 //!
 //! Invariants
 //! * A node doesn't offer a snapshot if its state is known to be damaged.
-//! * If the receiver rejects a snapshot as damaged or unusable, this node verifies its own files (`integrity/scrubber.rs`).
-//!   A snapshot that the receiver can't open is offered again only after `OFFER_AGAIN_AFTER`.
+//! * If the receiver rejects a snapshot as damaged or unusable, this node verifies its own files
+//!   (`integrity/scrubber.rs`). A snapshot that the receiver can't open is offered again only after
+//!   `OFFER_AGAIN_AFTER`.
 //! * Transfers to read replicas have the lowest priority. Only one read replica receives a snapshot at a time. Its
 //!   transfer pauses whenever this node is sending a snapshot to a member that isn't a read replica.
 //! * Read replicas aren't trusted. If one rejects a snapshot, this node doesn't verify its files or take a new

@@ -1,7 +1,8 @@
 //! The last report of each member.
 //!
-//! Two polls deliver the reports. Every node asks the voters for their disks and log positions (`integrity/digests.rs`),
-//! because any node may become the leader. Only the leader asks for their conditions (`leadership/task.rs`).
+//! Two polls deliver the reports. Every node asks the voters for their disks and log positions
+//! (`integrity/digests.rs`), because any node may become the leader. Only the leader asks for their conditions
+//! (`leadership/task.rs`).
 //!
 //! The reports are kept only in memory.
 

@@ -409,7 +409,7 @@ fn full_members(status: &StatusReply) -> impl Iterator<Item = &MemberStatus> {
     status.members.iter().filter(|member| ReadReplica::of(member).is_none())
 }
 
-/// The longest time for which a node calls itself ready without hearing from a quorum (`node/src/health.rs`).
+/// The longest time for which a node calls itself ready without hearing from a quorum (`node/src/status/health.rs`).
 const QUORUM_SILENCE_NS_MAX: u64 = 2_000_000_000;
 
 impl NodeStatus {

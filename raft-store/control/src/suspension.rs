@@ -5,8 +5,8 @@
 //! * A suspended identity can't write, even if it is also listed as an allowed writer.
 //! * A caller can't suspend itself.
 //!
-//! Not here: enforcement, which is in `raft-store/src/state_machine.rs` for writes and in `node/src/auth/credentials.rs` for
-//! other calls.
+//! Not here: enforcement, which is in `raft-store/src/state_machine.rs` for writes and in
+//! `node/src/auth/credentials.rs` for other calls.
 
 use std::collections::BTreeSet;
 

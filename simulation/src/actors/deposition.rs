@@ -8,7 +8,7 @@
 //! After a silent partition the old leader's lease ends before the majority elects, and openraft then refuses reads
 //! whatever the node's own confirmation does. Only an election within the lease tests that confirmation. It follows
 //! when connections are reset and new ones refused: the majority takes the leader's process for dead
-//! (`node/src/group/fast_failover.rs`).
+//! (`node/src/leadership/fast_failover.rs`).
 //!
 //! During a gradual partition, the prober's calls have deadlines that outlast the partition. So the nodes must decide
 //! the outcome of each call, whereas most other callers give up first.

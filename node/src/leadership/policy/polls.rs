@@ -25,8 +25,8 @@ const DEFICIT_MAX: Duration = Duration::from_secs(15);
 /// The most syncs that an entry waits for: the one in progress, two that begin a new segment, and its own.
 const SYNCS_PER_ENTRY_MAX: u32 = 4;
 
-/// The most syncs that applying waits for. It waits for a flush of the state, which may itself wait for a snapshot. With
-/// more syncs, a leader that can't apply entries would outlast the liveness guarantee.
+/// The most syncs that applying waits for. It waits for a flush of the state, which may itself wait for a snapshot.
+/// With more syncs, a leader that can't apply entries would outlast the liveness guarantee.
 const SYNCS_PER_FLUSH_MAX: u32 = 36;
 
 #[derive(Default)]

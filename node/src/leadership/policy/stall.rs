@@ -8,7 +8,8 @@
 //! follower's lease, so the follower refuses the vote that a healthy majority needs.
 //!
 //! In both cases, the leader goes silent after a timeout, so that the followers start an election. If they don't elect
-//! another node in time, the leader resumes sending and doubles the timeout, up to a limit. A commit resets the timeout.
+//! another node in time, the leader resumes sending and doubles the timeout, up to a limit. A commit resets the
+//! timeout.
 //!
 //! **A voter that is catching up.** Commits also stall if the leader needs a lagging voter to form a quorum. The leader
 //! postpones going silent while that voter makes progress, but only for a limited time, because the leader may be cut
