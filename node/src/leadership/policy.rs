@@ -9,11 +9,12 @@
 //! | has a wrong clock | transfers | any voter that isn't unfit |
 //! | trails another voter in syncing or applying entries, for 4 s in all | transfers | any voter that isn't unfit |
 //! | can't be reached by a majority's forwarded requests, in three polls | transfers | any voter that isn't unfit |
-//! | has been far slower than a challenger for 4 s | transfers | the challenger |
+//! | has been slow, and eight times slower than a challenger, for 4 s | transfers | the challenger |
 //! | has a damaged state, or is draining | transfers | any fitter voter |
 //! | has the setting `avoid_leadership` | transfers, at most every 10 minutes | a voter that has been fit for 30 s |
 //!
-//! Any node delays its campaigns after a failed election, and after it has stepped down.
+//! Slow disks extend the limits for committing and for trailing. A voter that is catching up extends the limit for
+//! committing. Any node delays its campaigns after a failed election, and after it has stepped down.
 //!
 //! Four modules keep the timers of these rules: `stall` for the silence, `polls` for the voters' reports, `contest` for
 //! the challenger, and `backoff` for the campaigns. `tests.rs` shows each rule in a table of situations.

@@ -105,7 +105,7 @@ async fn compare(group: &Group, challenge: Challenge) -> Comparison {
         return Comparison::FastEnough;
     }
     let Some(speed) = prober.ask_for_speed(challenge.challenger).await else { return Comparison::NoQuorum };
-    let limits = challenge.limits(speed, &group.process.peers.common.timings);
+    let limits = Challenge::limits(speed, &group.process.peers.common.timings);
     let comparison = if prober.stays_within(limits).await { Comparison::WithinLimits } else { Comparison::Lost };
     tracing::debug!(challenge.challenger, ?speed, ?limits, ?comparison, "compared this leader with another voter");
     comparison

@@ -53,7 +53,7 @@ pub(crate) enum Comparison {
 
 impl Challenge {
     /// Returns the limits that the leader must stay within, given the challenger's speed.
-    pub(crate) fn limits(&self, challenger: Speed, timings: &Timings) -> Speed {
+    pub(crate) fn limits(challenger: Speed, timings: &Timings) -> Speed {
         let good = good_speed(timings);
         Speed {
             echo_bytes: challenger.echo_bytes,

@@ -50,9 +50,9 @@ fn a_leader_that_cannot_commit_goes_silent() {
 #[rustfmt::skip]
 fn an_unhealthy_leader_transfers_to_a_fitter_voter() {
     check(&[
-        ("a wrong clock",                |w| w.wrong_clock(),                                   "to 2 at 0: WrongClock"),
-        ("the fittest voter is chosen",  |w| w.wrong_clock().fitness(&[2], Suspect),            "to 3 at 0: WrongClock"),
-        ("even a damaged one",           |w| w.wrong_clock().fitness(&[2, 3], Damaged),         "to 2 at 0: WrongClock"),
+        ("a wrong clock",                |w| w.wrong_clock(),                                  "to 2 at 0: WrongClock"),
+        ("the fittest voter is chosen",  |w| w.wrong_clock().fitness(&[2], Suspect),           "to 3 at 0: WrongClock"),
+        ("even a damaged one",           |w| w.wrong_clock().fitness(&[2, 3], Damaged),        "to 2 at 0: WrongClock"),
         ("but no unfit one",             |w| w.wrong_clock().fitness(&[2, 3], Unfit),           "stays"),
         ("and none that lags",           |w| w.wrong_clock().successors_lag(),                  "stays"),
         ("a damaged state",              |w| w.damaged().fitness(&[2, 3], Draining),            "to 2 at 0: Damaged"),
@@ -71,8 +71,8 @@ fn an_unhealthy_leader_transfers_to_a_fitter_voter() {
 #[rustfmt::skip]
 fn a_leader_that_holds_the_cluster_back_transfers() {
     check(&[
-        ("its disk hangs",                |w| w.syncs_every_s(60),                              "to 2 at 4: Behind"),
-        ("it can't apply entries",        |w| w.applies_every_s(60),                            "to 2 at 4: Behind"),
+        ("its disk hangs",                |w| w.syncs_every_s(60),                              "to 2 at 5: Behind"),
+        ("it can't apply entries",        |w| w.applies_every_s(60),                            "to 2 at 5: Behind"),
         ("its pauses add up",             |w| w.syncs_every_s(2),                               "to 2 at 7: Behind"),
         ("no voter can forward",          |w| w.not_reached_by(&[2, 3]),                      "to 2 at 1: Unreachable"),
         ("one voter can't forward",       |w| w.not_reached_by(&[2]),                           "stays"),

@@ -167,7 +167,7 @@ impl World {
             Comparison::FastEnough
         } else if !is_quorum(&self.local.raft.configurations, |id| self.replies.contains_key(&id)) {
             Comparison::NoQuorum
-        } else if is_within(challenge.limits(self.challenger_speed, &self.local.timings)) {
+        } else if is_within(Challenge::limits(self.challenger_speed, &self.local.timings)) {
             Comparison::WithinLimits
         } else {
             Comparison::Lost
