@@ -22,6 +22,7 @@
 //! Invariants
 //! * Safety never depends on the policy. A wrong decision can only cause or prevent an election.
 //! * A delay that affects all voters, such as one caused by overload or equally slow disks, replaces no leader.
+//!   Saturated links are the known exception (`docs/known-issues.md`).
 //! * The successor of an unhealthy leader is healthier, so two such nodes never pass the leadership back and forth.
 
 mod backoff;

@@ -6,7 +6,8 @@
 //! comparisons. The challenger wins if it is much faster in all of them, for longer than a disk may pause.
 //!
 //! Invariants
-//! * A delay that affects all voters has no winner, because it slows down the challenger too.
+//! * A delay that affects all voters has no winner, because it slows down the challenger too. The exception is a load
+//!   that saturates equal links, which delays only the leader's echo.
 //! * A backlog of entries has no winner, because probes don't queue behind entries. For the same reason, a leader that
 //!   is starved of CPU is rarely replaced.
 
