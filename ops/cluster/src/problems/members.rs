@@ -8,7 +8,7 @@ use crate::nodes::{Node, NodeStatus, ReadReplica, newest_status, statuses};
 /// A read replica that is silent for longer has missed several heartbeats on any network.
 const READ_REPLICA_SILENCE_MS_MAX: u64 = 3_000;
 
-/// A read replica that lacks more entries is still catching up.
+/// A read replica that is missing more entries is still catching up.
 const READ_REPLICA_LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Returns a problem for each node that didn't return its status.
