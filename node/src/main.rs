@@ -200,14 +200,11 @@ fn runtimes(client_threads: usize) -> std::io::Result<(Runtime, Runtime)> {
         .worker_threads(client_threads.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD))
         .build()?;
 
-    // With the LIFO slot, a connection's task runs as soon as one call wakes it, and writes each response by a system
-    // call of its own. Without the slot, the task waits behind the calls that are ready, and writes all at once.
     let clients = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("clients")
         .worker_threads(client_threads)
         .on_thread_start(give_way)
-        .disable_lifo_slot()
         .build()?;
     Ok((core, clients))
 }

@@ -14,7 +14,7 @@
 //! Not here: which code runs for a connection (`usage.rs`).
 
 use std::{
-    alloc::{GlobalAlloc, Layout, System},
+    alloc::{GlobalAlloc, Layout},
     cell::Cell,
     ptr,
     sync::{
@@ -22,6 +22,8 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
 };
+
+use mimalloc::MiMalloc;
 
 /// The size of the tag: the pointer to the owner that follows each allocation.
 const TAG_BYTES: usize = size_of::<*const Owner>();
@@ -31,7 +33,7 @@ thread_local! {
     static CURRENT: Cell<*const Owner> = const { Cell::new(ptr::null()) };
 }
 
-/// The system's allocator, which also measures the memory of each connection. A program that serves untrusted clients
+/// An allocator that wraps mimalloc, and measures the memory of each connection. A program that serves untrusted clients
 /// must make it the `#[global_allocator]`; otherwise [`crate::Http2Settings::connections_bytes_max`] has no effect.
 pub struct MeteredAllocator;
 
@@ -69,14 +71,14 @@ fn tag_of(block: *mut u8, size: usize) -> *mut *const Owner {
     block.wrapping_add(size).cast()
 }
 
-/// Allocates a block with `system`, tags it with the current owner, and counts it for that owner. Returns null on
+/// Allocates a block with `inner`, tags it with the current owner, and counts it for that owner. Returns null on
 /// failure.
 ///
 /// # Safety
-/// `system` returns null, or a new block of the layout that it is given.
+/// `inner` returns null, or a new block of the layout that it is given.
 #[inline]
-unsafe fn allocate(layout: Layout, system: impl FnOnce(Layout) -> *mut u8) -> *mut u8 {
-    let block = tagged(layout.size(), layout.align()).map_or(ptr::null_mut(), system);
+unsafe fn allocate(layout: Layout, inner: impl FnOnce(Layout) -> *mut u8) -> *mut u8 {
+    let block = tagged(layout.size(), layout.align()).map_or(ptr::null_mut(), inner);
     if block.is_null() {
         return block;
     }
@@ -92,19 +94,19 @@ unsafe fn allocate(layout: Layout, system: impl FnOnce(Layout) -> *mut u8) -> *m
     block
 }
 
-// SAFETY: every block is the system's, with the alignment that was asked for. It is longer by its tag, which the
+// SAFETY: every block is mimalloc's, with the alignment that was asked for. It is longer by its tag, which the
 // program can't reach.
 unsafe impl GlobalAlloc for MeteredAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: a tagged layout is never empty.
-        unsafe { allocate(layout, |tagged| System.alloc(tagged)) }
+        unsafe { allocate(layout, |tagged| MiMalloc.alloc(tagged)) }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: a tagged layout is never empty.
-        unsafe { allocate(layout, |tagged| System.alloc_zeroed(tagged)) }
+        unsafe { allocate(layout, |tagged| MiMalloc.alloc_zeroed(tagged)) }
     }
 
     /// Resizes a block, moves its tag to the new end, and counts the difference for the block's original owner.
@@ -115,7 +117,7 @@ unsafe impl GlobalAlloc for MeteredAllocator {
         unsafe {
             let owner = tag_of(block, layout.size()).read_unaligned();
             let layout_tagged = Layout::from_size_align_unchecked(layout.size() + TAG_BYTES, layout.align());
-            let block = System.realloc(block, layout_tagged, resized.size());
+            let block = MiMalloc.realloc(block, layout_tagged, resized.size());
             if !block.is_null() {
                 tag_of(block, size).write_unaligned(owner);
                 if !owner.is_null() {
@@ -133,7 +135,7 @@ unsafe impl GlobalAlloc for MeteredAllocator {
         // function.
         unsafe {
             let owner = tag_of(block, layout.size()).read_unaligned();
-            System.dealloc(block, Layout::from_size_align_unchecked(layout.size() + TAG_BYTES, layout.align()));
+            MiMalloc.dealloc(block, Layout::from_size_align_unchecked(layout.size() + TAG_BYTES, layout.align()));
             if !owner.is_null() {
                 (*owner).0.fetch_sub(layout.size(), Ordering::Relaxed);
                 Arc::decrement_strong_count(owner);
