@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Action, Amount, ChangeEventsFilter,
-    CreateAccountStatus, CreateTransferStatus, Name, QueryFilter, Step, StepStatus, TransactionLookup, Transfer,
-    TransferFlags, TransferId,
+    CreateAccountStatus, CreateTransferStatus, Name, QueryFilter, Step, StepRecord, StepStatus, TransactionLookup,
+    Transfer, TransferFlags, TransferId,
 };
 use jangbu_node::{
     Environment, NodeConfig,
@@ -382,9 +382,43 @@ async fn full_entries_of_voids_and_of_payments_take_turns() {
     let voids = vec![step("a", "void", json!({})); 127];
     let payments = vec![step("b", "pay", legs_of_one(64)); 64];
     let call = call();
-    let requests = [&voids, &voids, &voids, &payments, &payments];
-    let replies = try_join_all(requests.map(|steps| service.create_steps(&call, steps))).await.unwrap();
+    let mut requests = vec![&voids; 8];
+    requests.extend([&payments, &payments]);
+    let replies = try_join_all(requests.into_iter().map(|steps| service.create_steps(&call, steps))).await.unwrap();
     let entries = Vec::from_iter(replies.iter().map(|reply| reply.log_index - replies[0].log_index));
-    assert_eq!(entries[..3], [0, 2, 4], "{entries:?}");
+    assert_eq!(entries[..8], [0, 0, 0, 0, 2, 2, 2, 2], "{entries:?}");
+    process.background.stop.cancel();
+}
+
+// With one thread, all requests are queued before the first entry is made.
+#[tokio::test]
+async fn an_entry_stays_bounded_if_each_void_books_more_legs_than_expected() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, group) = group_in(&directory, |config| config.limits.overload_control = false).await;
+    let service = LedgerService::new(&process, &group);
+    open_accounts(&service).await;
+
+    let mut submissions = Vec::new();
+    for batch in 0..5 {
+        let steps = |kind: &str, body: serde_json::Value| {
+            Vec::from_iter((0..127).map(|index| step(&format!("{batch}-{index}"), kind, body.clone())))
+        };
+        service.create_steps(&call(), &steps("hold", legs_of_one(64))).await.unwrap();
+        // The leader doesn't look up the holds of forwarded voids, so it expects only a few legs for each void.
+        let voids = vec![PackedRequest::of_steps(&steps("void", json!({}))).unwrap()];
+        let slot = process.write_capacity.admit_forwarded(&voids).unwrap();
+        submissions.push((voids, slot));
+    }
+
+    let deadline = call().deadline;
+    let submit = |(voids, slot)| group.batcher.submit(voids, slot, deadline, TraceContext::default());
+    let mut legs_by_entry: BTreeMap<u64, usize> = BTreeMap::new();
+    for mut applied in try_join_all(submissions.into_iter().map(submit)).await.unwrap() {
+        for outcome in applied.replies.remove(0).into_step_outcomes() {
+            let Some(StepRecord::Booked(legs)) = outcome.record else { panic!("a void was refused") };
+            *legs_by_entry.entry(applied.log_index).or_default() += usize::from(legs.count);
+        }
+    }
+    assert_eq!(Vec::from_iter(legs_by_entry.into_values()), [4 * 127 * 64, 127 * 64]);
     process.background.stop.cancel();
 }

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A *submission* holds the requests of one caller, which is a client or a forwarding node. An *event* is one account
-//! or transfer in a request. A transaction step counts as one event for each transfer that it could book. An entry is
-//! *in flight* from when it is sent until that attempt ends.
+//! or transfer in a request. A transaction step counts as one event for each transfer that it is expected to book, and
+//! `ENTRY_RECORDS_MAX` bounds the worst case. An entry is *in flight* from when it is sent until that attempt ends.
 //!
 //! **Batching.** If no entry is in flight, the queued submissions are sent immediately, or after a short wait that lets
 //! the previous entry's callers send their next requests (`linger.rs`). If an entry is in flight, submissions
@@ -91,6 +91,13 @@ use crate::{
 /// request that is larger because of its text gets an entry of its own.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 
+/// The most records that an entry creates, even if each capture, void and refund books 64 legs. The number of legs is
+/// only certain when the entry is applied, so the estimate that is limited to `EVENTS_MAX` can be too low.
+///
+/// The worst case is 511 such steps, or 32,756 records: a quarter of a flush, and 2.6 MiB of items in the replies. A
+/// replica applies an entry without yielding, so a much larger entry could delay heartbeats enough for an election.
+const ENTRY_RECORDS_MAX: usize = 4 * EVENTS_MAX;
+
 /// How often submissions whose callers gave up are removed while nothing can be sent: they must not use up the
 /// capacity.
 const SWEEP_EVERY: Duration = Duration::from_millis(50);
@@ -113,10 +120,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// allows for a hop through a nearby node.
 const RETURN_TIME: Duration = Duration::from_millis(2);
 
-/// How long an entry is awaited at least, for each of its events: many times what the most expensive event takes to
-/// apply. If large entries were given up at their callers' deadlines, short deadlines would fill the log faster than it
-/// is applied.
-const AWAITED_PER_EVENT: Duration = Duration::from_millis(1);
+/// How long an entry is awaited at least, for each record that it may create, up to `EVENTS_MAX` records: many times
+/// what the most expensive record takes to apply. If large entries were given up at their callers' deadlines, short
+/// deadlines would fill the log faster than it is applied.
+const AWAITED_PER_RECORD: Duration = Duration::from_millis(1);
 
 /// Accepts requests, from clients and from nodes that forward them. Cheap to clone.
 #[derive(Clone)]
@@ -230,19 +237,25 @@ struct Submission {
     permit: QueueSlot,
 }
 
-/// A number of requests, events and bytes. Events and bytes count against the bounds of an entry.
+/// The size of some requests. Their events, records and bytes count against the bounds of an entry.
 #[derive(Debug, Clone, Copy, Default)]
 struct Size {
     requests: usize,
+    /// The number of records that the requests are expected to create.
     events: usize,
+    /// The number of records that the requests create in the worst case.
+    records_max: usize,
     bytes: usize,
 }
 
 impl Size {
     fn of(requests: &[PackedRequest]) -> Self {
+        // The weight also includes work that creates no record, such as checking conditions.
+        let expected_count = |request: &PackedRequest| request.weight.min(request.records_count_max) as usize;
         Self {
             requests: requests.len(),
-            events: requests.iter().map(|request| request.records_count_max as usize).sum(),
+            events: requests.iter().map(expected_count).sum(),
+            records_max: requests.iter().map(|request| request.records_count_max as usize).sum(),
             bytes: requests.iter().map(PackedRequest::bytes_in_body).sum(),
         }
     }
@@ -251,6 +264,7 @@ impl Size {
         Self {
             requests: self.requests + other.requests,
             events: self.events + other.events,
+            records_max: self.records_max + other.records_max,
             bytes: self.bytes + other.bytes,
         }
     }
@@ -259,12 +273,13 @@ impl Size {
         Self {
             requests: self.requests - other.requests,
             events: self.events - other.events,
+            records_max: self.records_max - other.records_max,
             bytes: self.bytes - other.bytes,
         }
     }
 
     fn fits_one_entry(self) -> bool {
-        self.events <= EVENTS_MAX && self.bytes <= ENTRY_BYTES_MAX
+        self.events <= EVENTS_MAX && self.records_max <= ENTRY_RECORDS_MAX && self.bytes <= ENTRY_BYTES_MAX
     }
 }
 
@@ -416,7 +431,7 @@ struct BatchLoop {
     swept_at: Instant,
     /// When the latest entry was sent.
     launched_at: Instant,
-    /// Whether posts and voids have filled the latest entry. A request of 127 captures does that, so a few callers
+    /// Whether posts and voids have filled the latest entry. Four requests of 127 captures do that, so a few callers
     /// could otherwise keep all payments waiting.
     is_turn_of_new_work: bool,
     /// Whether another node has forwarded requests since the latest entry was sent.
@@ -610,7 +625,8 @@ impl BatchLoop {
 
     /// Returns whether the queues hold enough to fill an entry.
     fn is_full(&self) -> bool {
-        self.waiting.events >= EVENTS_MAX || self.waiting.bytes >= ENTRY_BYTES_MAX
+        let Size { events, records_max, bytes, .. } = self.waiting;
+        events >= EVENTS_MAX || records_max >= ENTRY_RECORDS_MAX || bytes >= ENTRY_BYTES_MAX
     }
 
     /// Returns how long a submission has waited, not counting the time before the last change of the leadership.
@@ -768,8 +784,8 @@ async fn send_and_answer(
     let observer = EntryObserver::sent(is_forwarded, entry.iter_mut().map(|submission| &mut submission.trace));
 
     let callers_deadline = entry.iter().map(|submission| submission.deadline).max().expect("an entry has submissions");
-    let events_count: usize = entry.iter().map(|submission| submission.size.events).sum();
-    let wait_min = silence_max.max(AWAITED_PER_EVENT * events_count as u32);
+    let records_max: usize = entry.iter().map(|submission| submission.size.records_max).sum();
+    let wait_min = silence_max.max(AWAITED_PER_RECORD * records_max.min(EVENTS_MAX) as u32);
     let deadline = callers_deadline.max(Instant::now() + wait_min);
 
     let mut builder = BatchBuilder::new();
