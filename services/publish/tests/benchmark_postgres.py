@@ -7,6 +7,7 @@ import pytest
 import shop
 from books import Books
 from postgresql import postgres
+from reports import guide_query, load_year
 
 #: How many transactions are paid during the kills.
 TRANSACTIONS = int(os.environ.get("TRANSACTIONS", 100_000))
@@ -16,6 +17,8 @@ KILLS = int(os.environ.get("KILLS", 20))
 BACKLOG = int(os.environ.get("PAYMENTS", 100_000))
 #: How long the steady load lasts.
 SECONDS = int(os.environ.get("DURATION_S", 20))
+#: How many transfers the reports read.
+TRANSFERS = int(os.environ.get("TRANSFERS", 200_000))
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -51,6 +54,21 @@ def test_catch_up(books):
     shop.pay_orders(books, range(orders_count))
     report("copying legs", orders_count * shop.LEGS_PER_ORDER, books.copy)
     report("verifying", books.count("transfers"), books.verify)
+
+
+def test_reports(books):
+    started = time.monotonic()
+    load_year(books, 10_000, TRANSFERS)
+    print(f"  loading {TRANSFERS:,} transfers: {time.monotonic() - started:.1f} s")
+
+    columns = ("balance", "liability_now", "liability_at_month_end", "revenue", "sales")
+    queries = {column: guide_query(column) for column in columns}
+    queries["the month end by booking time"] = queries["liability_at_month_end"].replace("effective_at", "booked_at")
+    queries["turnover"] = "SELECT * FROM turnover WHERE ledger = 978"
+    for name, query in queries.items():
+        started = time.monotonic()
+        books.sql(query)
+        print(f"  {name}: {time.monotonic() - started:.1f} s")
 
 
 def test_lag(books):

@@ -12,6 +12,7 @@ import shop
 from books import Books
 from harness import IS_FULL_SIZE, ROOT, free_port, metrics, run, wait_for
 from postgresql import PASSWORD, Postgres, Proxy, Session, postgres
+from reports import guide_query, load_year
 from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, account, item, order, step, transfer
 
 AMOUNT_MAX = 2**128 - 1
@@ -415,6 +416,34 @@ class Contents(Case):
         long_order = f"order_postings WHERE ledger = {LEDGER} AND order_id = 'A-1'"
         self.assertEqual(books.count(long_order), 2 * legs_count)
         self.assertLess(rows_handled(long_order), 20 * legs_count)
+
+    def test_the_guides_reports_do_no_work_for_the_days_that_they_omit(self):
+        books = self.enterContext(Books())
+        transfers_count = 10_000
+        load_year(books, 100, transfers_count)
+
+        def plan(column):
+            lines = books.sql(f"SET work_mem = '256kB'; EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {guide_query(column)}")
+            return json.loads("".join(lines))[0]["Plan"]
+
+        with self.subTest("month end"):
+            # The memory is enough for a sum per account, but not for a sum per account and day.
+            self.assertEqual(plan("liability_at_month_end")["Temp Written Blocks"], 0)
+        for column in ("revenue", "sales"):
+            with self.subTest(column):
+                self.assertLess(most_rows(plan(column)), transfers_count / 5)
+
+        # These two time zones are 25 hours apart. A ledger without a time zone uses the default.
+        daily = "daily_balances_effective WHERE account_code = 10 AND day = '2025-11-30'"
+        books.sql("UPDATE settings SET time_zone = 'Pacific/Pago_Pago'")
+        for zone, session_zone in (("'Pacific/Kiritimati'", "Pacific/Pago_Pago"), ("NULL", "Pacific/Kiritimati")):
+            books.sql(f"UPDATE ledgers SET time_zone = {zone}")
+            session = f"SET timezone = '{session_zone}';"
+            liability = books.sql(session + guide_query("liability_at_month_end"))
+            self.assertEqual(liability, books.sql(f"SELECT sum(balance * unit) FROM {daily}"))
+            for query in (guide_query("revenue"), guide_query("sales")):
+                by_day_only = re.sub("AND effective_at BETWEEN.*", "", query)
+                self.assertEqual(books.sql(session + query), books.sql(by_day_only))
 
     def test_a_backdated_payment_extends_only_its_own_ledgers_calendar(self):
         books = self.open_shop()
