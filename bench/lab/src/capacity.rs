@@ -6,6 +6,10 @@
 //!
 //! A service has several functions, and can have a high goodput while one of them fails. Its capacity is therefore the
 //! highest load at which all functions are served.
+//!
+//! Given an estimate, such as the previous result, both searches need fewer trials.
+
+pub mod drift;
 
 use std::time::Duration;
 
@@ -24,23 +28,38 @@ pub const FIRST_RATE: u32 = 600;
 /// The search ends when none of these multiples of the best goodput raises it. With two, one stall can't end it.
 const MULTIPLES: [f64; 2] = [2.0, 1.5];
 
+/// The loads of the only trials, as multiples of an estimate. The higher load shows whether the capacity has risen, and
+/// the lower load keeps the cost of an overload from lowering the result.
+const ESTIMATE_MULTIPLES: [f64; 2] = [1.5, 1.1];
+
 /// A smaller factor between two goodputs is noise.
 const GAIN_MIN: f64 = 1.1;
 
 /// A system that doesn't serve this load, in operations per second, doesn't work at all.
 const RATE_MIN: u32 = 10;
 
-/// Returns the highest goodput in operations per second. Fails if the first trial has no goodput.
+/// Returns the highest goodput in operations per second. Fails if there is no goodput.
 ///
 /// `trial` offers the given number of operations per second in an open loop for [`TRIAL_SECONDS`], and waits for them.
 /// It returns when each successful operation ended, measured from the start of the trial.
 pub async fn highest_goodput(
+    estimate: Option<u32>,
     mut trial: impl AsyncFnMut(u32) -> Result<Vec<Duration>, Failure>,
 ) -> Result<u32, Failure> {
-    let mut best = goodput(&trial(FIRST_RATE).await?);
+    let first_rates = match estimate {
+        Some(estimate) => ESTIMATE_MULTIPLES.map(|multiple| (f64::from(estimate) * multiple).ceil() as u32).to_vec(),
+        None => vec![FIRST_RATE],
+    };
+    let mut best = 0;
+    for rate in first_rates {
+        best = goodput(&trial(rate).await?).max(best);
+    }
     if best == 0 {
-        let failure = Failure::general(format!("failed to measure the capacity: no goodput at {FIRST_RATE}/s"));
+        let failure = Failure::general("failed to measure the capacity: no operation succeeded");
         return Err(failure.advise("use an idle machine, or raise --cpu"));
+    }
+    if estimate.is_some() {
+        return Ok(best);
     }
     let mut trials_without_gain = 0;
     while trials_without_gain < MULTIPLES.len() {
@@ -59,11 +78,15 @@ pub async fn highest_goodput(
 
 /// Returns the highest load in operations per second that `is_served`, to within a tenth.
 ///
-/// `is_served` offers the given load for [`TRIAL_SECONDS`]. The search doubles the load, and then bisects.
-pub async fn highest_served_load(mut is_served: impl AsyncFnMut(u32) -> Result<bool, Failure>) -> Result<u32, Failure> {
+/// `is_served` offers the given load for [`TRIAL_SECONDS`]. The search raises the load until it isn't served, and then
+/// bisects. It doubles the load, or raises it by a fifth if it starts a fifth below an estimate.
+pub async fn highest_served_load(
+    estimate: Option<u32>,
+    mut is_served: impl AsyncFnMut(u32) -> Result<bool, Failure>,
+) -> Result<u32, Failure> {
     let mut served = 0;
     let mut not_served = None;
-    let mut rate = FIRST_RATE;
+    let mut rate = estimate.map_or(FIRST_RATE, |estimate| estimate - estimate / 5);
     while rate >= RATE_MIN {
         // The second trial keeps one stall of the machine from ending the search.
         if is_served(rate).await? || (not_served.is_none() && is_served(rate).await?) {
@@ -72,6 +95,7 @@ pub async fn highest_served_load(mut is_served: impl AsyncFnMut(u32) -> Result<b
             not_served = Some(rate);
         }
         rate = match not_served {
+            None if estimate.is_some() => rate + rate / 5,
             None => 2 * rate,
             Some(not_served) if f64::from(not_served) <= f64::from(served) * GAIN_MIN => return Ok(served),
             Some(not_served) => served.midpoint(not_served),
@@ -107,7 +131,9 @@ mod tests {
     #[tokio::test]
     async fn the_capacity_is_the_highest_goodput_without_the_backlog() {
         for limit in [60, 600, 730, 5_000] {
-            let found = highest_goodput(async |rate: u32| Ok(serve(rate, limit))).await;
+            let found = highest_goodput(None, async |rate: u32| Ok(serve(rate, limit))).await;
+            assert_eq!(found.ok(), Some(limit));
+            let found = highest_goodput(Some(limit * 3 / 4), async |rate: u32| Ok(serve(rate, limit))).await;
             assert_eq!(found.ok(), Some(limit));
         }
     }
@@ -115,21 +141,23 @@ mod tests {
     #[tokio::test]
     async fn one_stalled_trial_does_not_end_the_search() {
         let mut limits = [5_000, 10].into_iter();
-        let found = highest_goodput(async |rate: u32| Ok(serve(rate, limits.next().unwrap_or(5_000)))).await;
+        let found = highest_goodput(None, async |rate: u32| Ok(serve(rate, limits.next().unwrap_or(5_000)))).await;
         assert_eq!(found.ok(), Some(5_000));
     }
 
     #[tokio::test]
     async fn a_system_without_goodput_has_no_capacity() {
-        assert!(highest_goodput(async |_: u32| Ok(Vec::new())).await.is_err());
-        assert!(highest_served_load(async |_: u32| Ok(false)).await.is_err());
+        assert!(highest_goodput(None, async |_: u32| Ok(Vec::new())).await.is_err());
+        assert!(highest_served_load(None, async |_: u32| Ok(false)).await.is_err());
     }
 
     #[tokio::test]
     async fn the_highest_served_load_is_found_to_within_a_tenth() {
         for limit in [60, 600, 730, 5_000] {
-            let found = highest_served_load(async |rate: u32| Ok(rate <= limit)).await.unwrap();
-            assert!((limit * 9 / 10..=limit).contains(&found), "{found} instead of {limit}");
+            for estimate in [None, Some(limit / 2), Some(limit), Some(limit * 2)] {
+                let found = highest_served_load(estimate, async |rate: u32| Ok(rate <= limit)).await.unwrap();
+                assert!((limit * 9 / 10..=limit).contains(&found), "{found} instead of {limit}");
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps the nodes on one CPU and this program on another, so that neither takes time from the other.
+//! Keeps the nodes on one CPU and this program with its other children on another, so that neither slows the other.
 //!
 //! The nodes may have a part of their CPU only: then the other one can send many times what they can answer. A script
 //! that confines itself and then executes the node program stands in for it, so that no thread of it ever runs
@@ -79,13 +79,6 @@ impl Confinement {
         let script = format!("#!/bin/sh -e\n{join}exec taskset -c {NODES_CPU} '{}' \"$@\"\n", self.jangbud.display());
         fs::write(&self.program, script)?;
         fs::set_permissions(&self.program, fs::Permissions::from_mode(0o755))
-    }
-
-    /// A command for another program on the nodes' CPU, which gets what they leave of it.
-    pub fn beside_nodes(&self, program: &Path) -> Command {
-        let mut command = Command::new("taskset");
-        command.args(["-c", &NODES_CPU.to_string()]).arg(program);
-        command
     }
 }
 

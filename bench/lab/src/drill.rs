@@ -10,7 +10,10 @@
 //!     outcome    results and targets;  report: one HTML file
 //! ```
 //!
+//! The capacity is measured before and after each run, on a stage of its own that has all nodes of the plan.
+//!
 //! Invariants
+//! * A run that has damaged the books is never discarded.
 //! * Everything that people get, they get through the voucher service.
 //! * The cluster uses TLS, and each of its clients has the least privilege that its job needs.
 //! * It succeeds only if every check in its table passed.
@@ -27,7 +30,7 @@ pub mod status;
 pub mod timeline;
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     time::{Duration, Instant},
 };
@@ -56,12 +59,20 @@ use self::{
     balances::Wallet,
     books::Books,
     outcome::{Happened, Outcome, SERVED_SHARE_MIN},
-    people::{Ask, ByAsk, Experience, People},
+    people::{ByAsk, Experience, People},
     shops::{NOTES_PER_SECOND, Notes},
-    stage::{Refusals, Setting, Stage},
+    stage::{DATA_CENTERS, Refusals, Setting, Stage},
     timeline::Timeline,
 };
-use crate::{capacity, confinement::Confinement, network};
+use crate::{
+    capacity::{
+        self,
+        drift::{Capacities, Runs},
+    },
+    confinement::Confinement,
+    network::{self, Network},
+    results::Spread,
+};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -83,7 +94,8 @@ pub struct Arguments {
     /// Where to write the report.
     #[arg(long, value_name = "FILE", default_value = "drill.html")]
     report: PathBuf,
-    /// A directory for the cluster. Data from an earlier drill in this directory is removed.
+    /// A directory for the cluster. The capacity is measured in DIRECTORY.capacity. Data from an earlier drill in these
+    /// directories is removed.
     #[arg(long, value_name = "DIRECTORY", default_value = "jangbu-drill")]
     dir: PathBuf,
     /// The combined CPU share of the first three nodes. Below 100%, each node that joins adds the share of one node.
@@ -128,25 +140,25 @@ impl Arguments {
         if has_tools && let Err(error) = network::leave_the_host() {
             output::note(format!("failed to create a network namespace, so all nodes use loopback: {error}"));
         }
-        dev::clear(&self.dir, STOP_TIMEOUT).await?;
-        let made = std::fs::create_dir_all(&self.dir).and_then(|()| std::fs::canonicalize(&self.dir));
         let setting = Setting {
-            dir: made.during(|| self.dir.display().to_string())?,
+            jangbud,
             vouchers,
             terms: plan.terms.clone(),
             has_overload_control: !self.without.contains(&Defence::OverloadControl),
+            cpu: self.cpu,
+            network: network::has_left_the_host().then(|| Network::new(DATA_CENTERS.len())),
         };
-        // Outlives the nodes, whose control group it removes.
-        let confinement = Confinement::new(&setting.dir, &jangbud, self.cpu)?;
-        let story = self.story(plan, setting, &confinement);
-        let summary = dev::undone_if_interrupted(&self.dir, STOP_TIMEOUT, story).await?;
-        if summary.as_ref().is_ok_and(|summary| summary.verdict.passed) {
+        let outcome = self.repeat_until_steady(&setting, &plan).await?;
+        std::fs::write(&self.report, report::html(&outcome)).during(|| self.report.display().to_string())?;
+        let verdict = outcome.verdict();
+        if verdict.passed {
             dev::clear(&self.dir, STOP_TIMEOUT).await?;
         } else {
-            dev::stop_in(&self.dir, STOP_TIMEOUT).await?;
+            output::note(report::timeline_table(&outcome));
             output::note(format!("the nodes' data and logs are in {}", self.dir.display()));
         }
-        let summary = summary?;
+        let status = outcome::status_changes(&outcome);
+        let summary = Summary { verdict, notes: outcome.books.notes, refusals: outcome.refusals, status };
         output::show(output, &summary, |it| {
             format!("\n{}{}\n{}", status::text(&it.status), it.refusals, it.verdict.text())
         })?;
@@ -157,71 +169,112 @@ impl Arguments {
         }
     }
 
-    async fn story(&self, plan: Plan, setting: Setting, confinement: &Confinement) -> Result<Summary, Failure> {
-        let has_overload_control = setting.has_overload_control;
-        let stage = Stage::set(setting, confinement).await?;
-        output::note("three data centres and two instances of the voucher service are ready");
-        let imported_max = plan.event.iter().filter_map(|event| event.accounts).max().unwrap_or_default();
-        let wallets = stage.wallets(plan.people + imported_max).await?;
-        let (of_people, of_other_operator) = wallets.split_at(plan.people as usize);
-        output::note(stage.import("people", of_people, false).await?);
-        let codes = stage.sell_notes(plan.lasts().as_secs() * NOTES_PER_SECOND, plan.people).await?;
-        output::note(format!("{} paper notes were printed and sold", codes.len()));
-        let (capacity, mut payments) = find_capacity(&stage, &plan).await?;
-        let whole: f64 = capacity.iter().sum();
-        output::note(format!(
-            "the service's capacity is {whole:.0} requests per second, of which {:.0} are payments",
-            capacity[Ask::Payment as usize]
-        ));
-
-        let steps = plan.phase.iter().map(|phase| Step { per_second: phase.load * whole, lasts: phase.lasts });
-        let steps: Vec<Step> = steps.collect();
-        let refusals_before = stage.refusals().await?;
-        let began = Instant::now();
-        let timeline = Timeline::new(began, plan.lasts());
-        let services = stage.services();
-        let probe = timeline.clone();
-        let come = move |people: People| async move { probe.probe_generator(people.come(&steps, began)).await };
-        let people = crowd(&stage, &plan, come);
-        let events = join_all(plan.event.iter().map(|event| happen(&stage, of_other_operator, event, began)));
-        let token = stage.gateway_token()?;
-        let trade = shops::trade(&services, &token, &codes, began);
-        let (experience, (shops, offers), happened, (), ()) =
-            tokio::join!(people, trade, events, announce(&plan, began), timeline.probe_machine(&services));
-        let mut experience = experience?;
-        output::note("the load has finished; verifying the ledger");
-        payments.append(&mut experience.payments);
-
-        let has_status_recovered = status::becomes_ok(&services).await;
-        let recovered = stage.recovered().await;
-        let verified = verify::Arguments { acknowledged: None, audit: true, deep: false, allow_absent: false };
-        let mut problems = verified.report_of(&stage.global).await?.problems;
-        problems.extend(recovered.err().map(|failure| failure.message));
-        let outcome = Outcome {
-            has_overload_control,
-            capacity,
-            books: Books::check(&stage.global.client()?, &payments, &offers).await?,
-            breaches: stage.breaches().await?,
-            refusals: stage.refusals().await?.since(refusals_before),
-            machine: stage.machine(),
-            timeline: timeline.samples(),
-            plan,
-            experience,
-            shops,
-            has_status_recovered,
-            happened,
-            problems,
-        };
-        let path = &self.report;
-        let html = report::html(&outcome);
-        std::fs::write(path, html).during(|| path.display().to_string())?;
-        let verdict = outcome.verdict();
-        if !verdict.passed {
-            output::note(report::timeline_table(&outcome));
+    /// Runs the plan until a run is kept or too many are discarded, and returns the last run.
+    async fn repeat_until_steady(&self, setting: &Setting, plan: &Plan) -> Result<Outcome, Failure> {
+        let mut runs: Runs<f64> = Runs::default();
+        let mut before = self.measure_capacity(setting, plan, None).await?;
+        loop {
+            let run = async |stage: &Stage<'_>| story(stage, plan.clone(), f64::from(before)).await;
+            let mut outcome = on_stage(setting, &self.dir, run).await?;
+            if !outcome.is_correct() {
+                return Ok(outcome);
+            }
+            let after = self.measure_capacity(setting, plan, Some(before)).await?;
+            let capacities = Capacities { before, after };
+            output::note(capacities.to_string());
+            outcome.capacity = split_by_ask(capacities.mean(), plan.requests);
+            let (_, paid_share) = outcome.peak();
+            runs.add(capacities, paid_share);
+            if runs.is_noisy() {
+                outcome.paid_shares = Spread::of(runs.reported().map(|run| run.result));
+            }
+            if runs.is_complete(1) {
+                return Ok(outcome);
+            }
+            output::note(outcome.verdict().text());
+            before = after;
         }
-        let status = outcome::status_changes(&outcome);
-        Ok(Summary { verdict, notes: outcome.books.notes, refusals: outcome.refusals, status })
     }
+
+    /// Returns the capacity in requests per second. A run changes its cluster, so each measurement gets a new cluster.
+    async fn measure_capacity(&self, setting: &Setting, plan: &Plan, estimate: Option<u32>) -> Result<u32, Failure> {
+        let dir = self.dir.with_added_extension("capacity");
+        let found =
+            on_stage(setting, &dir, async |stage: &Stage<'_>| find_capacity(stage, plan, estimate).await).await?;
+        dev::clear(&dir, STOP_TIMEOUT).await?;
+        Ok(found)
+    }
+}
+
+/// Runs `work` on a new stage, and then stops its processes. Their data and logs stay in `dir`.
+async fn on_stage<T>(
+    setting: &Setting,
+    dir: &Path,
+    work: impl AsyncFnOnce(&Stage<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    dev::clear(dir, STOP_TIMEOUT).await?;
+    let made = std::fs::create_dir_all(dir).and_then(|()| std::fs::canonicalize(dir));
+    let absolute = made.during(|| dir.display().to_string())?;
+    // Outlives the nodes, whose control group it removes.
+    let confinement = Confinement::new(&absolute, &setting.jangbud, setting.cpu)?;
+    let working = Box::pin(async {
+        let stage = Stage::set(setting, absolute, &confinement).await?;
+        work(&stage).await
+    });
+    let result = dev::undone_if_interrupted(dir, STOP_TIMEOUT, working).await?;
+    dev::stop_in(dir, STOP_TIMEOUT).await?;
+    result.inspect_err(|_| output::note(format!("the nodes' data and logs are in {}", dir.display())))
+}
+
+/// Runs the plan once, and checks the books. `capacity` is in requests per second.
+async fn story(stage: &Stage<'_>, plan: Plan, capacity: f64) -> Result<Outcome, Failure> {
+    output::note("three data centres and two instances of the voucher service are ready");
+    let imported_max = plan.event.iter().filter_map(|event| event.accounts).max().unwrap_or_default();
+    let wallets = stage.wallets(plan.people + imported_max).await?;
+    let (of_people, of_other_operator) = wallets.split_at(plan.people as usize);
+    output::note(stage.import("people", of_people, false).await?);
+    let codes = stage.sell_notes(plan.lasts().as_secs() * NOTES_PER_SECOND, plan.people).await?;
+    output::note(format!("{} paper notes were printed and sold", codes.len()));
+    output::note(format!("the service's capacity is {capacity:.0} requests per second"));
+
+    let steps = plan.phase.iter().map(|phase| Step { per_second: phase.load * capacity, lasts: phase.lasts });
+    let steps: Vec<Step> = steps.collect();
+    let refusals_before = stage.refusals().await?;
+    let began = Instant::now();
+    let timeline = Timeline::new(began, plan.lasts());
+    let services = stage.services();
+    let probe = timeline.clone();
+    let come = move |people: People| async move { probe.probe_generator(people.come(&steps, began)).await };
+    let people = crowd(stage, &plan, come);
+    let events = join_all(plan.event.iter().map(|event| happen(stage, of_other_operator, event, began)));
+    let token = stage.gateway_token()?;
+    let trade = shops::trade(&services, &token, &codes, began);
+    let (experience, (shops, offers), happened, (), ()) =
+        tokio::join!(people, trade, events, announce(&plan, began), timeline.probe_machine(&services));
+    let experience = experience?;
+    output::note("the load has finished; verifying the ledger");
+
+    let has_status_recovered = status::becomes_ok(&services).await;
+    let recovered = stage.recovered().await;
+    let verified = verify::Arguments { acknowledged: None, audit: true, deep: false, allow_absent: false };
+    let mut problems = verified.report_of(&stage.global).await?.problems;
+    problems.extend(recovered.err().map(|failure| failure.message));
+    Ok(Outcome {
+        has_overload_control: stage.setting.has_overload_control,
+        capacity: split_by_ask(capacity, plan.requests),
+        paid_shares: None,
+        books: Books::check(&stage.global.client()?, &experience.payments, &offers).await?,
+        breaches: stage.breaches().await?,
+        refusals: stage.refusals().await?.since(refusals_before),
+        machine: stage.machine(),
+        timeline: timeline.samples(),
+        plan,
+        experience,
+        shops,
+        has_status_recovered,
+        happened,
+        problems,
+    })
 }
 
 /// The path of the voucher service, which lies beside this binary.
@@ -233,26 +286,33 @@ fn vouchers() -> Result<PathBuf, Failure> {
     })
 }
 
-/// Returns the capacity, split according to the plan's mix of requests, and the payments that were made to measure it.
-async fn find_capacity(stage: &Stage<'_>, plan: &Plan) -> Result<(ByAsk<f64>, Vec<people::Payment>), Failure> {
-    let mut payments: Vec<people::Payment> = Vec::new();
+/// Returns the capacity in requests per second, with the nodes that the plan adds, because they share the nodes' CPU.
+async fn find_capacity(stage: &Stage<'_>, plan: &Plan, estimate: Option<u32>) -> Result<u32, Failure> {
+    if plan.event.iter().any(|event| event.what == What::Grow) {
+        stage.grow().await?;
+    }
+    stage.import("people", &stage.wallets(plan.people).await?, false).await?;
+    let mut has_paid = false;
     let is_served = async |rate: u32| -> Result<bool, Failure> {
         let step = Step { per_second: f64::from(rate), lasts: Duration::from_secs(capacity::TRIAL_SECONDS.into()) };
-        let mut experience = offer(stage, plan, step).await?;
-        payments.append(&mut experience.payments);
+        let experience = offer(stage, plan, step).await?;
+        has_paid |= experience.payments.iter().any(|payment| payment.is_confirmed);
         // In the first second, the connections are opened.
         let (ask, share) = experience.least_served(1..capacity::TRIAL_SECONDS as usize);
         output::note(format!("capacity trial: offered {rate}/s, least served: {ask:?}, {:.1} %", 100.0 * share));
         Ok(share >= SERVED_SHARE_MIN)
     };
-    let whole = f64::from(capacity::highest_served_load(is_served).await?);
-    if !payments.iter().any(|payment| payment.is_confirmed) {
+    let found = capacity::highest_served_load(estimate, is_served).await?;
+    if !has_paid {
         let failure = Failure::general("the voucher service didn't confirm any payments");
         return Err(failure.advise("check service-1.log in the drill's directory"));
     }
-    let Requests { balance, payment, purchase, refund } = plan.requests;
-    let by_ask = [balance, payment, purchase, refund].map(|percent| whole * f64::from(percent) / 100.0);
-    Ok((by_ask, payments))
+    Ok(found)
+}
+
+/// Splits a rate of requests according to a mix of requests.
+fn split_by_ask(rate: f64, Requests { balance, payment, purchase, refund }: Requests) -> ByAsk<f64> {
+    [balance, payment, purchase, refund].map(|percent| rate * f64::from(percent) / 100.0)
 }
 
 /// Offers a constant load in the plan's mix of requests.

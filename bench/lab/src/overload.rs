@@ -13,7 +13,7 @@
 //!     measurement       the results of one spike;  report: their medians, and the targets
 //! ```
 //!
-//! Each kind of client gets fresh nodes, whose capacity is measured first.
+//! Each kind of client gets fresh nodes, whose capacity is measured before and after each run.
 //!
 //! Invariants
 //! * An interrupted experiment stops its nodes and its load generator, and reports the rows that are complete.
@@ -58,7 +58,7 @@ use self::{
     report::{Report, Row},
     transfers::Transfers,
 };
-use crate::{confinement::Confinement, nodes};
+use crate::{capacity::drift::Capacities, confinement::Confinement, nodes};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -79,7 +79,8 @@ pub struct Arguments {
         default_value = "rust,go,typescript,java,python,grpc,grpc-retries,http"
     )]
     via: Vec<Via>,
-    /// The numbers of clients. Each client has its own connections, and prefers one of the nodes.
+    /// The numbers of clients. Each client has its own connections, and prefers one of the nodes. The capacity is
+    /// measured with the first number.
     #[arg(
         long,
         value_delimiter = ',',
@@ -90,7 +91,7 @@ pub struct Arguments {
     /// The load during each spike, as a multiple of the capacity. Default: 3 for Rust, and 2 for the others.
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=100))]
     factors: Vec<u32>,
-    /// The capacity in rides or requests per second. Default: measured with the first number of clients.
+    /// An estimate of the capacity in rides or requests per second, which saves the initial search.
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(10..=100_000))]
     capacity: Option<u32>,
     /// Duration of each spike.
@@ -99,7 +100,7 @@ pub struct Arguments {
     /// Duration of the light load after each spike, in which the recovery is measured.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(2..=120))]
     recovery_seconds: u32,
-    /// How often each spike is repeated. The report shows the medians.
+    /// How often each spike is repeated, not counting discarded runs. The report shows the medians.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
     /// The combined CPU share of all nodes, at least 10%. A value below 100% requires root and cgroups.
@@ -169,7 +170,7 @@ impl fmt::Display for Via {
 /// The load that one kind of client offers to one cluster.
 trait Workload {
     /// Returns the highest goodput, in rides or requests per second.
-    async fn find_capacity(&mut self, clients_count: u32) -> Result<u32, Failure>;
+    async fn find_capacity(&mut self, clients_count: u32, estimate: Option<u32>) -> Result<u32, Failure>;
 
     /// Offers a spike through new clients.
     async fn offer(&mut self, spike: Spike) -> Result<Measurement, Failure>;
@@ -247,20 +248,28 @@ impl Arguments {
         report: &mut Report,
     ) -> Result<(), Failure> {
         let bar = progress::spinner(format!("{via}: measuring the capacity"));
-        let capacity = match self.capacity {
+        let estimate = match self.capacity {
             Some(capacity) => capacity,
-            None => workload.find_capacity(self.clients[0]).await?,
+            None => workload.find_capacity(self.clients[0], None).await?,
         };
+        let mut before = workload.find_capacity(self.clients[0], Some(estimate)).await?;
         for &clients_count in &self.clients {
             for &factor in self.factors_of(via) {
                 let Arguments { seconds, recovery_seconds, .. } = *self;
-                let spike = Spike { clients_count, capacity, factor, seconds, recovery_seconds };
+                let spike = Spike { clients_count, capacity: before, factor, seconds, recovery_seconds };
                 let mut row = Row::new(via, spike);
                 let term = observer.term().await?;
                 let probes_failed = observer.probes_failed();
-                for number in 1..=self.runs {
-                    bar.set_message(format!("{}: run {number} of {}", row.name(), self.runs));
-                    row.runs.push(workload.offer(spike).await?);
+                bar.set_message(row.name());
+                while !row.runs.is_complete(self.runs as usize) {
+                    let mut measured = workload.offer(Spike { capacity: before, ..spike }).await?;
+                    let after = workload.find_capacity(self.clients[0], Some(before)).await?;
+                    let capacities = Capacities { before, after };
+                    // The workload's share is relative to the capacity before the spike.
+                    measured.goodput_share *= f64::from(before) / capacities.mean();
+                    output::note(format!("{}: {capacities}", row.name()));
+                    row.runs.add(capacities, measured);
+                    before = after;
                 }
                 row.elections = observer.term().await? - term;
                 row.probes_failed = observer.probes_failed() - probes_failed;

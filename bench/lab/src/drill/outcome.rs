@@ -19,12 +19,15 @@ use super::{
     status::{Change, DELAY_MAX, FUNCTIONS, State},
     timeline::Sample,
 };
+use crate::results::Spread;
 
 pub struct Outcome {
     pub plan: Plan,
     pub has_overload_control: bool,
     /// The capacity in requests per second, split according to the plan's mix of requests.
     pub capacity: ByAsk<f64>,
+    /// The payment rates of all runs at the peak, as shares of the capacity. It is set if too many runs were discarded.
+    pub paid_shares: Option<Spread>,
     pub experience: Experience,
     /// The shops' checks and redemptions.
     pub shops: Tally,
@@ -116,6 +119,22 @@ impl Outcome {
         (paid, paid / (self.capacity[Ask::Payment as usize] * phase.load.min(1.0)).max(f64::MIN_POSITIVE))
     }
 
+    /// Returns whether the ledger and the service's rules are intact, which no drift of the machine's speed excuses.
+    pub fn is_correct(&self) -> bool {
+        let Books { lost, duplicated, altered, notes, .. } = &self.books;
+        let errors_count = lost + duplicated + altered + notes.duplicated + notes.wrong;
+        errors_count == 0 && self.breaches.is_empty() && self.problems.is_empty()
+    }
+
+    fn paid_at_peak(&self) -> Check {
+        let (_, share) = self.peak();
+        let (found, lowest) = match self.paid_shares {
+            Some(Spread { min, max, .. }) => (format!("{:.0} to {:.0} % of capacity", 100.0 * min, 100.0 * max), min),
+            None => (format!("{:.0} % of capacity", 100.0 * share), share),
+        };
+        Check { what: "payment rate at peak load", found, passed: lowest >= PAID_SHARE_MIN }
+    }
+
     /// In each phase below the capacity, all functions must be served. After an overload, they may take
     /// [`RECOVERY_SECONDS`] to recover.
     fn served_below_capacity(&self) -> Check {
@@ -152,7 +171,6 @@ impl Outcome {
     pub fn verdict(&self) -> Verdict {
         let pause = self.payment_pause();
         let payments = self.summary(Ask::Payment, 0..self.seconds());
-        let (_, paid_share) = self.peak();
         let failed: Vec<String> = self.happened.iter().filter_map(|happened| happened.result.clone().err()).collect();
         let count = |what, count: u64| Check { what, found: text::grouped(count), passed: count == 0 };
         let listed = |what, wrong: &[String], right: &str| {
@@ -183,11 +201,7 @@ impl Outcome {
             count("redemption results that contradict the ledger", wrong),
             count("redemptions without a result", unanswered),
             listed("voucher rules", &self.breaches, "no violations"),
-            Check {
-                what: "payment rate at peak load",
-                found: format!("{:.0} % of capacity", 100.0 * paid_share),
-                passed: paid_share >= PAID_SHARE_MIN,
-            },
+            self.paid_at_peak(),
             self.served_below_capacity(),
             Check {
                 what: "longest time without a payment",
@@ -296,6 +310,7 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
             plan: Plan::parse(PLAN).expect("it is right"),
             has_overload_control: true,
             capacity: [100.0; 4],
+            paid_shares: None,
             experience,
             shops,
             has_status_recovered: true,
@@ -331,6 +346,10 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
 
         let lost = Outcome { books: Books { lost: 1, ..outcome(0..0).books }, ..outcome(0..0) };
         assert!(!lost.verdict().passed);
+        assert!(bad.is_correct() && !lost.is_correct());
+
+        let noisy = Outcome { paid_shares: Spread::of([0.5, 1.0]), ..outcome(0..0) }.paid_at_peak();
+        assert_eq!((noisy.passed, noisy.found.as_str()), (false, "50 to 100 % of capacity"));
     }
 
     #[test]

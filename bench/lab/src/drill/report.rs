@@ -393,8 +393,9 @@ fn details(outcome: &Outcome) -> String {
          <p>Requests were sent to two instances of the voucher service on a fixed schedule, without waiting for \
          earlier responses. Latency is measured from the scheduled time. Clients time out after {} s. A refused \
          request received status 429 or 503 and had no effect. The capacity is the highest load at which 99 % \
-         of each function was served before the drill. Every confirmed payment was checked against the ledger's \
-         events. Another {} payments were booked, but their responses arrived too late or not at all; users see \
+         of each function was served, as the mean of two measurements, before and after the drill. \
+         Every confirmed payment was checked against the ledger's events. \
+         Another {} payments were booked, but their responses arrived too late or not at all; users see \
          these payments the next time they check their balance. \
          Failed requests: {failures}. {}.</p>\n<p>{}</p>\n<pre>\n{}</pre>\n</details>\n</html>\n",
         super::people::PATIENCE.as_secs(),
@@ -408,7 +409,7 @@ fn details(outcome: &Outcome) -> String {
 /// Returns a table in plain text, with a row for each second.
 pub fn timeline_table(outcome: &Outcome) -> String {
     let mut table = String::from(
-        "        payments                         balances          generator       service\n\
+        "        payments                         balances          generator   service    nodes\n\
          second    served  failed  p50 ms  p99 ms    served  p99 ms  lag ms  CPU 1 %  queue ms  CPU 0 %\n",
     );
     for (second, Sample { lag, queue, busy_percent: [cpu_0, cpu_1], .. }) in outcome.timeline.iter().enumerate() {

@@ -3,7 +3,7 @@
 //! ```text
 //!     jangbu-drill/
 //!       cluster.toml, node-1/ …     as with `jangbu dev` (`LocalCluster`); nodes 4 and 5 start later
-//!       service-1.log, bank.log …   the output of the other programs, which end with this one
+//!       service-1.log, bank.log …   the output of the other programs, which end with the stage
 //!       secret, gateway-token …     of the voucher service
 //!       terms.toml, sign.key        the plan's terms, with the key that signs the drill's notes
 //!       people-accounts.csv …       the balances that are imported
@@ -13,7 +13,7 @@ use std::{
     cell::Cell,
     fmt,
     path::PathBuf,
-    process::{Output, Stdio},
+    process::{Command, Output, Stdio},
     time::{Duration, Instant},
 };
 
@@ -51,7 +51,7 @@ use crate::{
     network::{self, Network, Packets},
 };
 
-const DATA_CENTERS: [&str; 3] = ["seoul", "daejeon", "busan"];
+pub const DATA_CENTERS: [&str; 3] = ["seoul", "daejeon", "busan"];
 
 /// Nodes at the beginning; all others join later.
 const INITIAL_MEMBERS_COUNT: usize = 3;
@@ -78,24 +78,28 @@ const TERMS: &str = "terms.toml";
 /// Within a person's monthly limit.
 const NOTES_PER_SALE: usize = 20;
 
-/// The programs, and how they are set.
+/// The programs, and how they are set. All stages of a drill share it.
 pub struct Setting {
-    pub dir: PathBuf,
+    pub jangbud: PathBuf,
     pub vouchers: PathBuf,
     pub terms: PathBuf,
     pub has_overload_control: bool,
+    /// The first nodes' share of their CPU, in millionths.
+    pub cpu: u32,
+    /// Has a namespace for each data centre. `None`: all nodes use loopback.
+    pub network: Option<Network>,
 }
 
 pub struct Stage<'a> {
-    setting: Setting,
+    pub setting: &'a Setting,
+    dir: PathBuf,
     cluster: LocalCluster,
-    /// Has a namespace for each data centre. `None`: all nodes use loopback.
-    network: Option<Network>,
     confinement: &'a Confinement,
     services: Vec<Service>,
     /// The refusals that killed instances had counted.
     refusals_of_killed: Cell<Refusals>,
     bank: String,
+    bank_process: Option<ProcessHandle>,
     /// The operator's listener, of the instance that is never killed.
     counter: String,
     /// For the ledger of the vouchers alone: the service and imports write, the service's audit reads.
@@ -149,9 +153,8 @@ impl fmt::Display for Refusals {
 
 impl<'a> Stage<'a> {
     /// Starts the first nodes, the bank and the service.
-    pub async fn set(setting: Setting, confinement: &'a Confinement) -> Result<Stage<'a>, Failure> {
-        let network = network::has_left_the_host().then(|| Network::new(DATA_CENTERS.len()));
-        let host = |number| if network.is_some() { network::address(number) } else { "127.0.0.1".into() };
+    pub async fn set(setting: &'a Setting, dir: PathBuf, confinement: &'a Confinement) -> Result<Stage<'a>, Failure> {
+        let host = |number| if setting.network.is_some() { network::address(number) } else { "127.0.0.1".into() };
         let mut settings = Vec::new();
         if !setting.has_overload_control {
             settings.push(("limits.overload_control".into(), "false".into()));
@@ -166,7 +169,7 @@ impl<'a> Stage<'a> {
             plaintext: false,
             first_port: None,
         };
-        let cluster = LocalCluster::create(&setting.dir, &spec)?;
+        let cluster = LocalCluster::create(&dir, &spec)?;
         let endpoints = cluster.client_addresses()[..INITIAL_MEMBERS_COUNT].to_vec();
         let issue = |name: &str, roles: &[Role], ledgers| {
             cluster.issue_credentials(Grant { name: name.into(), roles: roles.iter().copied().collect(), ledgers })
@@ -186,14 +189,15 @@ impl<'a> Stage<'a> {
         let bank = address(ports[0]);
         let counter = address(ports[1]);
         let services = ports[2..].chunks(2).map(service).collect();
-        let stage = Stage {
+        let mut stage = Stage {
             setting,
+            dir,
             cluster,
-            network,
             confinement,
             services,
             refusals_of_killed: Cell::default(),
             bank,
+            bank_process: None,
             counter,
             writer,
             reader,
@@ -203,7 +207,7 @@ impl<'a> Stage<'a> {
         stage.start_nodes(&stage.cluster.nodes[..INITIAL_MEMBERS_COUNT])?;
         dev::initialize(&stage.cluster, &stage.cluster.nodes[..INITIAL_MEMBERS_COUNT], TIMEOUT).await?;
         stage.until_ready(&stage.cluster.nodes[..INITIAL_MEMBERS_COUNT]).await?;
-        stage.start_program("bank", &["bank", "--listen", &stage.bank])?;
+        stage.bank_process = Some(stage.start_program("bank", &["bank", "--listen", &stage.bank])?);
         stage.set_up().await?;
         for number in 0..SERVICES_COUNT {
             stage.start_service(number).await?;
@@ -221,7 +225,7 @@ impl<'a> Stage<'a> {
     }
 
     fn start_nodes(&self, nodes: &[Node]) -> Result<(), Failure> {
-        nodes.iter().try_for_each(|node| match &self.network {
+        nodes.iter().try_for_each(|node| match &self.setting.network {
             Some(network) => network.at_node(data_center(node), || dev::spawn(&self.cluster, node)),
             None => dev::spawn(&self.cluster, node),
         })
@@ -235,13 +239,22 @@ impl<'a> Stage<'a> {
     }
 }
 
+impl Drop for Stage<'_> {
+    fn drop(&mut self) {
+        let services = self.services.iter().filter_map(|service| service.process.get());
+        for process in services.chain(self.bank_process) {
+            let _ = process.kill(); // it has exited by itself
+        }
+    }
+}
+
 /// The voucher service.
 impl Stage<'_> {
-    /// Starts the program of the vouchers, beside the nodes.
+    /// Starts the program of the vouchers. It inherits the load's CPU, as production doesn't run it on the nodes.
     fn start_program(&self, name: &str, arguments: &[&str]) -> Result<ProcessHandle, Failure> {
-        let mut command = self.confinement.beside_nodes(&self.setting.vouchers);
+        let mut command = Command::new(&self.setting.vouchers);
         command.args(arguments);
-        let log = self.setting.dir.join(format!("{name}.log"));
+        let log = self.dir.join(format!("{name}.log"));
         process::start(command, Lifetime::OfParent, &log).during(|| self.setting.vouchers.display().to_string())
     }
 
@@ -265,7 +278,7 @@ impl Stage<'_> {
         let deadline = Instant::now() + TIMEOUT;
         while http::get(&service.address, "/livez", TIMEOUT).await.is_none() {
             if Instant::now() > deadline || !service.process.get().is_some_and(|process| process.is_running()) {
-                let log = self.setting.dir.join(format!("{name}.log"));
+                let log = self.dir.join(format!("{name}.log"));
                 return Err(Failure::general(format!("{name} isn't responding: {}", dev::last_log_message(&log))));
             }
             sleep(Duration::from_millis(20)).await;
@@ -278,8 +291,8 @@ impl Stage<'_> {
         let mut endpoints = self.global.endpoints.clone();
         endpoints.rotate_left(first);
         let Credentials { ca, cert, key, .. } = credentials.clone();
-        let terms = Some(self.setting.dir.join(TERMS));
-        let secret = Some(self.setting.dir.join(SECRET));
+        let terms = Some(self.dir.join(TERMS));
+        let secret = Some(self.dir.join(SECRET));
         let files = [("ca", ca), ("cert", cert), ("key", key), ("terms", terms), ("secret-file", secret)];
         let files = files.into_iter().filter_map(|(option, file)| Some(format!("--{option}={}", file?.display())));
         files.chain([format!("--endpoints={}", endpoints.join(","))]).collect()
@@ -393,7 +406,7 @@ impl Stage<'_> {
     }
 
     fn path(&self, name: &str) -> String {
-        self.setting.dir.join(name).display().to_string()
+        self.dir.join(name).display().to_string()
     }
 }
 
@@ -404,8 +417,7 @@ impl Stage<'_> {
         let importer = GlobalOptions { credentials: self.writer.clone(), ..self.global.clone() };
         let mut named = String::new();
         if has_errors {
-            let (arguments, planted) =
-                balances::write(&self.setting.dir, &format!("{name}-with-errors"), wallets, true)?;
+            let (arguments, planted) = balances::write(&self.dir, &format!("{name}-with-errors"), wallets, true)?;
             let report = arguments.report_of(&importer).await?;
             let lines: Vec<u64> = report.problems.iter().map(|row| row.line).collect();
             let balance = planted.balance.map(|account| account.to_string());
@@ -419,7 +431,7 @@ impl Stage<'_> {
             named =
                 format!("{} errors were reported before any data was loaded; once they were fixed, ", lines.len() + 1);
         }
-        let (arguments, _) = balances::write(&self.setting.dir, name, wallets, false)?;
+        let (arguments, _) = balances::write(&self.dir, name, wallets, false)?;
         let report: import::report::Report = arguments.report_of(&importer).await?;
         if report.check().is_err() {
             return Err(Failure::new(
@@ -458,7 +470,7 @@ impl Stage<'_> {
         let lost = self.cluster.nodes.iter().filter(|node| data_center(node) == number);
         let processes: Vec<ProcessHandle> = lost.filter_map(|node| self.cluster.process(node)).collect();
         let signal = |signal| processes.iter().try_for_each(|process| process.signal(signal));
-        if let Some(network) = &self.network {
+        if let Some(network) = &self.setting.network {
             network.lose(Packets::All, &network::around(number, DATA_CENTERS.len()));
             sleep(lasts).await;
             network.repair();
@@ -508,7 +520,7 @@ impl Stage<'_> {
 
     /// Describes the conditions under which the results were measured.
     pub fn machine(&self) -> String {
-        let silence = if self.network.is_some() { "packets are dropped" } else { "processes are paused" };
+        let silence = if self.setting.network.is_some() { "packets are dropped" } else { "processes are paused" };
         format!(
             "Each node has {:.1} % of a CPU. During a data centre outage, {silence}.",
             self.confinement.cpu_percent / INITIAL_MEMBERS_COUNT as f64

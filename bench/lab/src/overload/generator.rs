@@ -67,15 +67,15 @@ impl<'a> Rides<'a> {
 }
 
 impl Workload for Rides<'_> {
-    async fn find_capacity(&mut self, clients_count: u32) -> Result<u32, Failure> {
-        let mut generator = self.start_generator(clients_count, capacity::FIRST_RATE).await?;
+    async fn find_capacity(&mut self, clients_count: u32, estimate: Option<u32>) -> Result<u32, Failure> {
+        let mut generator = self.start_generator(clients_count, estimate.unwrap_or(capacity::FIRST_RATE)).await?;
         let trial = async |per_second: u32| -> Result<Vec<Duration>, Failure> {
             let plan = self.planner.plan(&[Phase { per_second, seconds: capacity::TRIAL_SECONDS }], clients_count)?;
             let results = generator.run(&plan).await?;
             let completed = results.iter().filter(|ride| ride.is_completed());
             Ok(completed.map(|ride| Duration::from_millis(ride.ended_ms.into())).collect())
         };
-        capacity::highest_goodput(trial).await
+        capacity::highest_goodput(estimate, trial).await
     }
 
     async fn offer(&mut self, spike: Spike) -> Result<Measurement, Failure> {

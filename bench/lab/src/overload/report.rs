@@ -7,7 +7,10 @@ use super::{
     Sender, Via,
     measurement::{Measurement, Spike},
 };
-use crate::results::{Spread, machine};
+use crate::{
+    capacity::drift::Runs,
+    results::{Spread, machine},
+};
 
 /// With a smaller share of a CPU, a run only tests whether the cluster survives and recovers.
 const CPU_PERCENT_MIN: f64 = 50.0;
@@ -15,8 +18,9 @@ const CPU_PERCENT_MIN: f64 = 50.0;
 /// If more of the load isn't offered in time, a run shows the limit of the load generator, not that of the nodes.
 const NOT_OFFERED_SHARE_MAX: f64 = 0.05;
 
-const HEADING: [&str; 12] = [
+const HEADING: [&str; 13] = [
     "run",
+    "discarded",
     "capacity",
     "goodput",
     "captured",
@@ -48,7 +52,7 @@ pub struct Row {
     via: Via,
     #[serde(flatten)]
     spike: Spike,
-    pub runs: Vec<Measurement>,
+    pub runs: Runs<Measurement>,
     pub elections: u64,
     /// The number of failed health probes, which are made as Kubernetes makes them.
     pub probes_failed: u64,
@@ -83,15 +87,19 @@ impl Report {
 
 impl Row {
     pub fn new(via: Via, spike: Spike) -> Row {
-        Row { via, spike, runs: Vec::new(), elections: 0, probes_failed: 0, memory_mib: 0 }
+        Row { via, spike, runs: Runs::default(), elections: 0, probes_failed: 0, memory_mib: 0 }
     }
 
     pub fn name(&self) -> String {
         format!("{}, {} clients, {} ×", self.via, self.spike.clients_count, self.spike.factor)
     }
 
+    fn spread(&self, result: impl Fn(&Measurement) -> f64) -> Spread {
+        Spread::of(self.runs.reported().map(|run| result(&run.result))).expect("a row has runs")
+    }
+
     fn median(&self, result: impl Fn(&Measurement) -> f64) -> f64 {
-        Spread::of(self.runs.iter().map(result)).expect("a row has runs").median
+        self.spread(result).median
     }
 
     /// Returns the median recovery time, which is infinite if most runs ended before the cluster had recovered.
@@ -100,7 +108,8 @@ impl Row {
     }
 
     fn missed_targets(&self, cpu_percent: f64) -> Vec<&'static str> {
-        let goodput = self.median(|run| run.goodput_share);
+        let goodputs = self.spread(|run| run.goodput_share);
+        let goodput = if self.runs.is_noisy() { goodputs.min } else { goodputs.median };
         let captured = self.median(|run| run.captured_share);
         let unknown = self.median(|run| run.unknown_share);
         let not_offered = self.median(|run| run.not_offered_share);
@@ -137,14 +146,22 @@ impl Row {
         targets.into_iter().filter(|(_, is_met)| !is_met).map(|(target, _)| target).collect()
     }
 
-    fn cells(&self) -> [String; 12] {
+    fn cells(&self) -> [String; 13] {
         let percent = |result: fn(&Measurement) -> f64| format!("{:.1} %", 100.0 * self.median(result));
         let recovery_seconds = self.recovery_seconds();
-        let has_bystander = self.runs.iter().all(|run| run.bystander_share.is_some());
+        let has_bystander = self.runs.reported().all(|run| run.result.bystander_share.is_some());
+        let capacities = Spread::of(self.runs.reported().map(|run| run.capacities.mean())).expect("a row has runs");
+        let goodput = if self.runs.is_noisy() {
+            let Spread { min, max, .. } = self.spread(|run| 100.0 * run.goodput_share);
+            format!("{min:.1} to {max:.1} %")
+        } else {
+            percent(|run| run.goodput_share)
+        };
         [
             self.name(),
-            format!("{}/s", text::grouped(self.spike.capacity)),
-            percent(|run| run.goodput_share),
+            self.runs.discarded_count().to_string(),
+            format!("{}/s", text::grouped(capacities.median as u64)),
+            goodput,
             percent(|run| run.captured_share),
             percent(|run| run.unknown_share),
             percent(|run| run.refused_by_client_share),
@@ -161,23 +178,35 @@ impl Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::overload::measurement::tests::SPIKE;
+    use crate::{capacity::drift::Capacities, overload::measurement::tests::SPIKE};
 
-    fn row(goodput_shares: [f64; 3]) -> Row {
+    const STEADY: Capacities = Capacities { before: 10, after: 10 };
+
+    fn row(capacities: Capacities, goodput_shares: [f64; 3]) -> Row {
         let good = Measurement { captured_share: 1.0, recovered_after_s: Some(1), ..Measurement::default() };
-        let runs = goodput_shares.map(|goodput_share| Measurement { goodput_share, ..good.clone() });
-        Row { runs: runs.into(), ..Row::new(Via::Go, SPIKE) }
+        let mut row = Row::new(Via::Go, SPIKE);
+        for goodput_share in goodput_shares {
+            row.runs.add(capacities, Measurement { goodput_share, ..good.clone() });
+        }
+        row
     }
 
     #[test]
     fn the_targets_apply_to_the_median() {
-        assert!(row([0.2, 0.9, 1.0]).missed_targets(100.0).is_empty());
-        assert_eq!(row([0.2, 0.8, 1.0]).missed_targets(100.0), ["goodput of at least 90 %"]);
+        assert!(row(STEADY, [0.2, 0.9, 1.0]).missed_targets(100.0).is_empty());
+        assert_eq!(row(STEADY, [0.2, 0.8, 1.0]).missed_targets(100.0), ["goodput of at least 90 %"]);
+    }
+
+    #[test]
+    fn after_three_discarded_runs_the_whole_range_must_meet_the_target() {
+        let noisy = row(Capacities { after: 20, ..STEADY }, [0.2, 0.9, 1.0]);
+        assert_eq!(noisy.cells()[3], "20.0 to 100.0 %");
+        assert_eq!(noisy.missed_targets(100.0), ["goodput of at least 90 %"]);
     }
 
     #[test]
     fn starved_nodes_must_only_recover_without_an_election() {
-        assert!(row([0.2; 3]).missed_targets(20.0).is_empty());
-        assert_eq!(Row { elections: 1, ..row([0.2; 3]) }.missed_targets(20.0), ["no election"]);
+        assert!(row(STEADY, [0.2; 3]).missed_targets(20.0).is_empty());
+        assert_eq!(Row { elections: 1, ..row(STEADY, [0.2; 3]) }.missed_targets(20.0), ["no election"]);
     }
 }

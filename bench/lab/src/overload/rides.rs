@@ -29,7 +29,7 @@ pub const OVERLOADED_LOCALLY: &str = "OverloadedLocally";
 const SEED: u64 = 1;
 
 /// The size of a plan is limited, because a load generator keeps all rides and results in memory.
-const RIDES_MAX: u64 = 1_000_000;
+const RIDES_MAX: u64 = 3_000_000;
 
 /// A ride is in time if it completes so soon after it was due.
 const IN_TIME_MS: u32 = 1_000;

@@ -46,14 +46,14 @@ pub struct Transfers<'a> {
 }
 
 impl Workload for Transfers<'_> {
-    async fn find_capacity(&mut self, clients_count: u32) -> Result<u32, Failure> {
+    async fn find_capacity(&mut self, clients_count: u32, estimate: Option<u32>) -> Result<u32, Failure> {
         let trial = async |rate: u32| {
             let run = self.prepare(arguments(clients_count)).await?;
             let steps = [step(f64::from(rate), capacity::TRIAL_SECONDS)];
             let tally = self.send(self.protocol, &run, &steps).await?;
             Ok(capacity::success_times(&tally))
         };
-        capacity::highest_goodput(trial).await
+        capacity::highest_goodput(estimate, trial).await
     }
 
     async fn offer(&mut self, spike: Spike) -> Result<Measurement, Failure> {
