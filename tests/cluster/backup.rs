@@ -3,6 +3,7 @@
 
 mod lost_history;
 mod new_location;
+mod requests;
 
 use std::{
     env, fs,
@@ -551,7 +552,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     assert_eq!(ended.status.code(), Some(INTERRUPTED), "{}", ended.output);
     ended.assert_gave_up_saying(&[
         "interrupted; 0 of ",
-        " objects were removed, and possibly one more",
+        " objects were removed, and possibly a few more",
         "run the command again",
     ]);
     storage.stop_hanging();

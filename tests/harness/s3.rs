@@ -6,7 +6,8 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     future::pending,
-    io,
+    io, mem,
+    ops::Bound,
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -17,6 +18,7 @@ use tokio::{
 
 const BUCKET: &str = "money";
 const ACCESS_KEY: &str = "shop";
+const PAGE_OBJECTS: usize = 1_000;
 
 /// A fault of one put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +76,26 @@ impl Storage {
 
     /// Never responds to requests with this method that arrive while the bucket has at least `objects_min` objects.
     pub fn hang(&self, method: &'static str, objects_min: usize) {
-        lock(&self.bucket).hang = Some(Hang { method, objects_min });
+        lock(&self.bucket).hang = Some(Hang { method, objects_min, path_prefix: String::new() });
+    }
+
+    /// Never responds to requests with this method for the objects whose keys begin with `prefix`.
+    pub fn hang_under(&self, method: &'static str, prefix: &str) {
+        lock(&self.bucket).hang = Some(Hang { method, objects_min: 0, path_prefix: format!("{BUCKET}/{prefix}") });
+    }
+
+    /// Stores empty objects.
+    pub fn insert(&self, keys: impl IntoIterator<Item = String>) {
+        lock(&self.bucket).objects.extend(keys.into_iter().map(|key| (key, Vec::new())));
+    }
+
+    pub fn remove(&self, key: &str) {
+        lock(&self.bucket).objects.remove(key);
+    }
+
+    /// Returns the method of each request that was answered since the last call. A page of a listing counts as `LIST`.
+    pub fn take_requests(&self) -> Vec<String> {
+        mem::take(&mut lock(&self.bucket).requests)
     }
 
     /// Responds to all new requests again.
@@ -99,12 +120,14 @@ struct Bucket {
     faults: VecDeque<StorageFault>,
     hang: Option<Hang>,
     unanswered_count: usize,
+    requests: Vec<String>,
 }
 
 /// The requests that get no response: see [`Storage::hang`].
 struct Hang {
     method: &'static str,
     objects_min: usize,
+    path_prefix: String,
 }
 
 /// What the server needs of a request's first line and headers.
@@ -162,7 +185,9 @@ impl Bucket {
 
     fn hangs(&self, request: &RequestHead) -> bool {
         let Some(hang) = &self.hang else { return false };
-        request.method == hang.method && self.objects.len() >= hang.objects_min
+        request.method == hang.method
+            && self.objects.len() >= hang.objects_min
+            && request.path.starts_with(&hang.path_prefix)
     }
 
     fn respond(&mut self, request: &RequestHead, body: Vec<u8>) -> Response {
@@ -174,6 +199,7 @@ impl Bucket {
             return Response::error("404 Not Found", "NoSuchBucket");
         }
 
+        self.requests.push(if key.is_empty() { "LIST".to_owned() } else { request.method.clone() });
         match request.method.as_str() {
             "PUT" => self.put(key, body),
             "GET" if key.is_empty() => self.list(&request.query),
@@ -201,13 +227,25 @@ impl Bucket {
         Response::ok(Vec::new())
     }
 
-    /// Lists the objects with the query's prefix, in one page.
+    /// Lists one page of the objects with the query's prefix.
     fn list(&self, query: &str) -> Response {
-        let prefix = query.split('&').find_map(|parameter| parameter.strip_prefix("prefix="));
-        let prefix = prefix.unwrap_or_default().replace("%2F", "/");
+        let parameter = |name: &str| {
+            let value = query.split('&').find_map(|parameter| parameter.strip_prefix(name));
+            value.unwrap_or_default().replace("%2F", "/")
+        };
+        let prefix = parameter("prefix=");
+        let after = parameter("continuation-token=").max(parameter("start-after=")).max(prefix.clone());
+        let later = self.objects.range((Bound::Excluded(after), Bound::Unbounded));
 
         let mut contents = String::new();
-        for (key, object) in self.objects.iter().filter(|(key, _)| key.starts_with(&prefix)) {
+        let mut truncation = "<IsTruncated>false</IsTruncated>".to_owned();
+        for (position, (key, object)) in
+            later.take_while(|(key, _)| key.starts_with(&prefix)).take(PAGE_OBJECTS).enumerate()
+        {
+            if position + 1 == PAGE_OBJECTS {
+                truncation =
+                    format!("<IsTruncated>true</IsTruncated><NextContinuationToken>{key}</NextContinuationToken>");
+            }
             let size = object.len();
             contents += &format!(
                 "<Contents><Key>{key}</Key><Size>{size}</Size><ETag>\"1\"</ETag>\
@@ -216,7 +254,7 @@ impl Bucket {
         }
         let listing = format!(
             "<ListBucketResult><Name>{BUCKET}</Name><Prefix>{prefix}</Prefix>\
-             <IsTruncated>false</IsTruncated>{contents}</ListBucketResult>"
+             {truncation}{contents}</ListBucketResult>"
         );
         Response::ok(listing.into_bytes())
     }

@@ -20,7 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion, path};
 
 use crate::failure::Failure;
@@ -28,6 +28,14 @@ use crate::failure::Failure;
 pub enum Storage {
     Directory(PathBuf),
     Bucket { store: Arc<dyn ObjectStore>, prefix: path::Path },
+}
+
+/// Some or all of the objects beneath a directory.
+pub struct Listing {
+    /// The name and the size in bytes of each object.
+    pub objects: Vec<(String, u64)>,
+    /// Whether the listing is known to have reached the last object.
+    pub is_complete: bool,
 }
 
 /// Why an object couldn't be stored, read or removed.
@@ -163,8 +171,8 @@ impl Storage {
         }
     }
 
-    /// Reads an object, or returns `None` if there is no such object. An object of more than `bytes_max` is an error,
-    /// and isn't read.
+    /// Reads an object, or returns `None` if there is no such object. An object of more than `bytes_max` is an error.
+    /// A bucket sends such an object nonetheless, up to the limit for all responses (`storage/s3.rs`).
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, StorageError> {
         let (store, key) = match self {
             Storage::Directory(root) => {
@@ -175,16 +183,13 @@ impl Storage {
             Storage::Bucket { store, prefix } => (store, key(prefix, name)),
         };
 
-        // The HTTP client buffers a whole response, so the size is asked for first.
-        match self.size(name).await? {
-            None => return Ok(None),
-            Some(bytes) if bytes > bytes_max => return Err(StorageError::TooLarge(bytes)),
-            Some(_) => {}
-        }
-        match store.get(&key).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(error.into()),
-            // The object may have been replaced since its size was read.
+        match store.get(&key).await.map_err(StorageError::Bucket) {
+            Err(StorageError::Bucket(object_store::Error::NotFound { .. })) => Ok(None),
+            Err(error) if error.is_caused_by::<s3::OversizedResponse>() => match self.size(name).await? {
+                Some(bytes) if bytes > bytes_max => Err(StorageError::TooLarge(bytes)),
+                _ => Err(error),
+            },
+            Err(error) => Err(error),
             Ok(object) if object.meta.size > bytes_max => Err(StorageError::TooLarge(object.meta.size)),
             Ok(object) => Ok(Some(object.bytes().await?)),
         }
@@ -207,15 +212,31 @@ impl Storage {
 
     /// Returns the name and the size in bytes of each object beneath `directory`, at any depth.
     pub async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>, StorageError> {
+        Ok(self.list_part(directory, None, usize::MAX).await?.objects)
+    }
+
+    /// Lists the first `count_max` objects beneath `directory` whose names sort after `after`. A file system has no
+    /// order, so it lists all objects.
+    pub async fn list_part(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+        count_max: usize,
+    ) -> Result<Listing, StorageError> {
         match self {
             Storage::Directory(root) => {
                 let root = root.clone();
                 let name = directory.to_owned();
-                blocking(move || directory::list(&root, &name)).await
+                let objects = blocking(move || directory::list(&root, &name)).await?;
+                Ok(Listing { objects, is_complete: true })
             }
             Storage::Bucket { store, prefix } => {
                 let below = key(prefix, directory);
-                let listed: Vec<_> = store.list(Some(&below)).try_collect().await?;
+                let stream = match after {
+                    Some(after) => store.list_with_offset(Some(&below), &key(prefix, after)),
+                    None => store.list(Some(&below)),
+                };
+                let listed: Vec<_> = stream.take(count_max).try_collect().await?;
                 let mut objects = Vec::new();
                 for metadata in &listed {
                     let Some(parts) = metadata.location.prefix_match(&below) else { continue };
@@ -226,7 +247,7 @@ impl Storage {
                     }
                     objects.push((name, metadata.size));
                 }
-                Ok(objects)
+                Ok(Listing { objects, is_complete: listed.len() < count_max })
             }
         }
     }

@@ -57,6 +57,11 @@ const CHECKSUM_HEADER: &str = "x-amz-checksum-sha256";
 )]
 pub(super) struct UnsupportedUpload(String);
 
+/// The error for a response of more than `RESPONSE_BYTES_MAX`.
+#[derive(Debug, thiserror::Error)]
+#[error("the response is too large: length limit exceeded")]
+pub(super) struct OversizedResponse;
+
 /// Returns the storage at `bucket_path`, which is BUCKET or BUCKET/PREFIX. Doesn't connect yet.
 pub(super) fn bucket(bucket_path: &str) -> Result<Storage, Failure> {
     let location = format!("s3://{bucket_path}");
@@ -148,7 +153,9 @@ impl HttpService for Clients {
             Ok(body) if head.status.is_success() => body.to_bytes(),
             Ok(body) => quotable_part(&body.to_bytes()),
             // The kind decides whether `object_store` retries.
-            Err(error) if error.is::<LengthLimitError>() => return Err(explained(HttpErrorKind::Decode, &*error)),
+            Err(error) if error.is::<LengthLimitError>() => {
+                return Err(HttpError::new(HttpErrorKind::Decode, OversizedResponse));
+            }
             Err(error) => return Err(explained(HttpErrorKind::Interrupted, &*error)),
         };
         self.rejections.record(head.status, &body).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;

@@ -6,6 +6,8 @@
 //!                             │         │  └─ list · verify · test_restore · prune
 //!     snapshot_reader   reads the snapshot of a running node
 //!     catalog           full backups, and how far the archived log continues each of them
+//!     log_listing       lists the segments of the log, or only those at its ends
+//!     read_ahead        reads a sequence of objects with several requests in flight
 //!     recorded_end      how far the cluster says that a repository reaches
 //!     reporter          tells the nodes how far a continuous backup reaches
 //!     formats/src/backup   the repository, encryption and log segments
@@ -19,7 +21,9 @@
 //! Not here: the state and the log themselves (`raft-store`), why it is so (docs/internals/decisions/0015-backup.md).
 
 pub mod catalog;
+pub mod log_listing;
 pub mod prune;
+pub mod read_ahead;
 pub mod recorded_end;
 mod reporter;
 pub mod restore;
@@ -36,7 +40,7 @@ use jangbu_formats::backup::repository::{Location, Repository};
 use jangbu_program::{failure::Failure, output, text};
 use serde::Serialize;
 
-use self::catalog::Catalog;
+use self::catalog::{Catalog, LogScope};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -55,7 +59,13 @@ Each cluster needs its own backup location. A new location needs --key-file or -
 For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT.")]
     Run(run::Arguments),
     /// List full backups, and how far the archived log extends past each one.
-    List(LocationArguments),
+    List {
+        #[command(flatten)]
+        location: LocationArguments,
+        /// Which log segments of a bucket to check for gaps. In a directory, `recent` checks all segments.
+        #[arg(long, value_name = "SCOPE", value_enum, default_value_t = LogScope::Recent)]
+        segments: LogScope,
+    },
     /// Read an entire backup and report anything that is missing or damaged.
     #[command(after_help = "Exits with code 3 if anything is missing or damaged. `jangbu backup test-restore` is a \
 stronger check: it restores the newest backup and starts a node from it. Both commands also compare the end of the \
@@ -135,7 +145,7 @@ impl Command {
     pub async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         match self {
             Command::Run(arguments) => arguments.run(global).await,
-            Command::List(arguments) => list(&arguments, global).await,
+            Command::List { location, segments } => list(&location, segments, global).await,
             Command::Verify(arguments) => verify::run(&arguments, global).await,
             Command::Restore(arguments) => arguments.run(global).await,
             Command::TestRestore(arguments) => arguments.run(global).await,
@@ -161,6 +171,10 @@ struct Listed {
     location: String,
     cluster_id: String,
     backups: Vec<Backup>,
+    /// Whether every log segment was listed. Otherwise the log may have gaps that aren't among the faults.
+    all_segments_checked: bool,
+    /// The last entry in the listed objects, whether it can be restored or not.
+    last_listed: u64,
     /// The messages about damaged records of full backups, missing pieces, and missing log segments.
     faults: Vec<String>,
 }
@@ -175,14 +189,14 @@ struct Backup {
     bytes: String,
     taken_at: String,
     node_id: u64,
-    /// The last entry that can be restored from this backup.
-    restorable_to: u64,
+    /// The last entry that can be restored from this backup, or `None` if a part of the log after it wasn't listed.
+    restorable_to: Option<u64>,
 }
 
 /// Prints the full backups of a repository, and how far the log continues each of them.
-async fn list(arguments: &LocationArguments, global: &GlobalOptions) -> Result<(), Failure> {
+async fn list(arguments: &LocationArguments, scope: LogScope, global: &GlobalOptions) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
-    let catalog = Catalog::read(&repository).await?;
+    let catalog = Catalog::read(&repository, scope).await?;
     let mut faults = catalog.faults();
     faults.extend(catalog.incomplete_fulls(&repository).await?);
     let backup = |full: &catalog::FullBackup| Backup {
@@ -192,12 +206,14 @@ async fn list(arguments: &LocationArguments, global: &GlobalOptions) -> Result<(
         bytes: full.bytes.to_string(),
         taken_at: text::timestamp_text(full.taken_at),
         node_id: full.node_id,
-        restorable_to: catalog.restorable_to(full.last.index),
+        restorable_to: (full.last.index >= catalog.listed_after()).then(|| catalog.restorable_to(full.last.index)),
     };
     let listed = Listed {
         location: repository.location().to_owned(),
         cluster_id: repository.cluster_id().to_owned(),
         backups: catalog.fulls.iter().map(backup).collect(),
+        all_segments_checked: catalog.log.skipped.is_empty(),
+        last_listed: catalog.last_archived(),
         faults,
     };
     output::show(global.output, &listed, list_text)
@@ -207,7 +223,7 @@ fn list_text(listed: &Listed) -> String {
     let rows = listed.backups.iter().map(|backup| {
         [
             text::grouped(backup.log_index),
-            text::grouped(backup.restorable_to),
+            backup.restorable_to.map_or_else(|| "not checked".to_owned(), text::grouped),
             backup.time.clone(),
             megabytes(backup.bytes.parse().unwrap_or(0)),
             backup.node_id.to_string(),
@@ -216,7 +232,13 @@ fn list_text(listed: &Listed) -> String {
     });
     let table = output::table(&["entry", "log to", "log time", "size", "from node", "digest"], rows);
     let faults: String = listed.faults.iter().map(|fault| format!("\n- {fault}")).collect();
-    format!("{}: backups of cluster {}\n\n{table}{faults}", listed.location, listed.cluster_id)
+    let mut listing = format!("{}: backups of cluster {}\n\n{table}{faults}", listed.location, listed.cluster_id);
+    if !listed.all_segments_checked {
+        let last = text::grouped(listed.last_listed);
+        listing +=
+            &format!("\n\nThe last listed entry is {last}. To check the whole log for gaps, add --segments all.");
+    }
+    listing
 }
 
 pub fn megabytes(bytes: u64) -> String {

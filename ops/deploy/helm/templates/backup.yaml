@@ -87,7 +87,7 @@ spec:
           # The delay lets `backup run` fail first. The threshold never ends a long first backup.
           startupProbe:
             exec:
-              command: [jangbu, backup, list, {{ $location }}]
+              command: [jangbu, backup, list, {{ $location }}, --segments=none]
             initialDelaySeconds: 5
             periodSeconds: 5
             timeoutSeconds: 60

@@ -19,7 +19,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use jangbu_program::storage::{Storage, StorageError, unusable};
+use jangbu_program::storage::{Listing, Storage, StorageError, unusable};
 use serde::{Deserialize, Serialize};
 
 use super::encryption::{self, Key, OVERHEAD_BYTES};
@@ -297,8 +297,17 @@ impl Repository {
 
     /// Returns the name and the payload size of each object under a prefix.
     pub async fn list(&self, directory: &str) -> Result<BTreeMap<String, u64>, Failure> {
-        let listed = self.storage.list(directory).await.map_err(|error| self.failed("listing", directory, &error))?;
-        Ok(listed.into_iter().map(|(name, bytes)| (name, bytes.saturating_sub(OVERHEAD_BYTES))).collect())
+        Ok(self.list_part(directory, None, usize::MAX).await?.objects.into_iter().collect())
+    }
+
+    /// Lists objects as [`Storage::list_part`] does, with the sizes of their payloads.
+    pub async fn list_part(&self, directory: &str, after: Option<&str>, count_max: usize) -> Result<Listing, Failure> {
+        let listed = self.storage.list_part(directory, after, count_max).await;
+        let mut listing = listed.map_err(|error| self.failed("listing", directory, &error))?;
+        for (_, bytes) in &mut listing.objects {
+            *bytes = bytes.saturating_sub(OVERHEAD_BYTES);
+        }
+        Ok(listing)
     }
 
     async fn write(&self, name: &str, object: Vec<u8>) -> Result<(), Failure> {

@@ -3,11 +3,13 @@
 //! Invariants
 //! * A full backup exists once its record does, which is written last.
 //! * After a full backup, the log can be restored up to the first gap between segments.
+//! * A part of the log that wasn't listed is never reported as a gap, nor as restorable.
 //! * A damaged record takes away one full backup, never the others.
 //! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
 //!
 //! Not here: the format of a segment (`ops/formats/src/backup/segment.rs`).
 
+use clap::ValueEnum;
 use jangbu_formats::backup::{
     repository::Repository,
     segment::{LogId, Span},
@@ -19,6 +21,7 @@ use jangbu_program::{
 use jangbu_raft_store::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
+use super::{log_listing::LogListing, read_ahead::ReadAhead};
 use crate::recovery::old_formats;
 
 const FORMAT: u32 = 2;
@@ -85,13 +88,7 @@ impl FullBackup {
     /// Returns the name and size of each object that holds a piece of this backup's files.
     pub fn pieces(&self) -> Result<Vec<(String, u64)>, Failure> {
         let manifest = self.manifest()?;
-        let mut objects = Vec::new();
-        for file in &manifest.files {
-            for (piece, length) in pieces(file.bytes) {
-                objects.push((piece_name(&file.xxh3_128, file.bytes, piece), length));
-            }
-        }
-        Ok(objects)
+        Ok(manifest.files.iter().flat_map(|file| named_pieces(&file.xxh3_128, file.bytes)).collect())
     }
 
     pub async fn put(&self, repository: &Repository) -> Result<(), Failure> {
@@ -162,12 +159,27 @@ pub fn pieces(bytes: u64) -> impl Iterator<Item = (u64, u64)> {
     (0..bytes.div_ceil(PIECE_BYTES)).map(move |piece| (piece, PIECE_BYTES.min(bytes - piece * PIECE_BYTES)))
 }
 
+/// Returns the name and size of each piece of a file.
+pub fn named_pieces(xxh3_128: &str, bytes: u64) -> impl Iterator<Item = (String, u64)> {
+    pieces(bytes).map(move |(piece, length)| (piece_name(xxh3_128, bytes, piece), length))
+}
+
+/// How much of the log a catalogue lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum LogScope {
+    /// No segment.
+    None,
+    /// The oldest segments, and those after the newest full backup. If those exceed about a day, only the newest.
+    Recent,
+    /// Every segment.
+    All,
+}
+
 /// The contents of a repository.
 pub struct Catalog {
     /// The full backups whose records are intact, oldest first.
     pub fulls: Vec<FullBackup>,
-    /// The index ranges of the archived log segments, in order.
-    pub spans: Vec<Span>,
+    pub log: LogListing,
     pub damaged: Vec<DamagedRecord>,
 }
 
@@ -186,19 +198,40 @@ impl DamagedRecord {
 
 impl Catalog {
     /// Reads the records of all full backups, and lists the log segments. Damaged records are collected, not an error.
-    pub async fn read(repository: &Repository) -> Result<Catalog, Failure> {
+    pub async fn read(repository: &Repository, scope: LogScope) -> Result<Catalog, Failure> {
         let mut fulls = Vec::new();
         let mut damaged = Vec::new();
-        for name in repository.list("full").await?.into_keys() {
-            match repository.get(&name).await {
+        let records = repository.list("full").await?;
+        let mut reader = ReadAhead::new(repository, records.clone());
+        for name in records.into_keys() {
+            match reader.get(&name).await {
                 Ok(record) => fulls.push(FullBackup::decode(repository, &name, &record)?),
                 Err(Failure { kind: Kind::Unhealthy, message, .. }) => damaged.push(DamagedRecord { name, message }),
                 Err(failure) => return Err(failure),
             }
         }
         fulls.sort_by_key(|full| full.last);
-        let spans = repository.list("log").await?.keys().filter_map(|name| Span::parse(name)).collect();
-        Ok(Catalog { fulls, spans, damaged })
+        let log = match scope {
+            LogScope::None => LogListing::nothing(),
+            LogScope::Recent => LogListing::ends(repository, fulls.last().map_or(0, |full| full.last.index)).await?,
+            LogScope::All => LogListing::all(repository).await?,
+        };
+        let mut catalog = Catalog { fulls, log, damaged };
+        // A skipped segment may close the gap. If it doesn't, more segments may have been lost.
+        if !catalog.log.skipped.is_empty() && !catalog.lost_segments().is_empty() {
+            catalog.log = LogListing::all(repository).await?;
+        }
+        Ok(catalog)
+    }
+
+    /// Returns a reader that expects these segments of the catalogue to be asked for, in this order.
+    pub fn reader<'a>(&self, repository: &'a Repository, spans: &[Span]) -> ReadAhead<'a> {
+        ReadAhead::new(repository, spans.iter().map(|span| (span.name(), self.log.segments[span])))
+    }
+
+    /// Returns the index after which all segments were listed.
+    pub fn listed_after(&self) -> u64 {
+        if self.log.skipped.is_empty() { 0 } else { self.log.skipped.end - 1 }
     }
 
     /// Returns a message for each full backup with a piece that is missing or has the wrong size. Reads no piece.
@@ -239,7 +272,7 @@ impl Catalog {
         let mut end = index;
         // Segments may overlap. Each round takes those that begin without a gap, and keeps the one that reaches
         // furthest. The list is read only once, because `--follow` stores a million segments a month.
-        let mut spans = self.spans.iter().peekable();
+        let mut spans = self.log.segments.keys().peekable();
         loop {
             let reached = std::iter::from_fn(|| spans.next_if(|span| span.first <= end + 1));
             let furthest = reached.filter(|span| span.last > end).max_by_key(|span| span.last);
@@ -262,7 +295,7 @@ impl Catalog {
     pub fn last_archived(&self) -> u64 {
         let of_fulls = self.fulls.iter().map(|full| full.last.index);
         let of_damaged = self.damaged.iter().filter_map(DamagedRecord::index);
-        self.spans.iter().map(|span| span.last).chain(of_fulls).chain(of_damaged).max().unwrap_or(0)
+        self.log.segments.keys().map(|span| span.last).chain(of_fulls).chain(of_damaged).max().unwrap_or(0)
     }
 
     /// Returns the first and last index of each gap after the oldest full backup. What is missing at the end can't be
@@ -272,7 +305,7 @@ impl Catalog {
         let mut end = index(self.fulls.first());
         let newest = index(self.newest());
         let mut gaps = Vec::new();
-        for span in &self.spans {
+        for span in self.log.segments.keys() {
             if span.first > end + 1 {
                 gaps.push((end + 1, span.first - 1));
             }
@@ -281,6 +314,7 @@ impl Catalog {
         if newest > end {
             gaps.push((end + 1, newest));
         }
+        gaps.retain(|(_, last)| !self.log.skipped.contains(last));
         gaps
     }
 
@@ -332,9 +366,8 @@ mod tests {
     use super::*;
 
     fn catalog(spans: &[(u64, u64)]) -> Catalog {
-        let mut spans: Vec<Span> = spans.iter().map(|(first, last)| Span { first: *first, last: *last }).collect();
-        spans.sort();
-        Catalog { fulls: Vec::new(), spans, damaged: Vec::new() }
+        let segments = spans.iter().map(|(first, last)| (Span { first: *first, last: *last }, 0)).collect();
+        Catalog { fulls: Vec::new(), log: LogListing { segments, skipped: 0..0 }, damaged: Vec::new() }
     }
 
     #[test]

@@ -15,8 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use indicatif::ProgressBar;
 use jangbu_cluster::{connection::GlobalOptions, nodes};
-use jangbu_formats::backup::{repository::Repository, segment::Span};
+use jangbu_formats::backup::repository::Repository;
 use jangbu_program::{
     clock::now_ns,
     failure::{Failure, Kind},
@@ -26,8 +28,10 @@ use serde::Serialize;
 
 use super::{
     LocationArguments,
-    catalog::{Catalog, FullBackup, is_record_or_piece},
-    megabytes, verify,
+    catalog::{Catalog, FullBackup, LogScope, is_record_or_piece},
+    megabytes,
+    read_ahead::REQUESTS_MAX,
+    verify,
 };
 
 const DAY_NS: u64 = 24 * 3_600 * 1_000_000_000;
@@ -76,7 +80,7 @@ impl Arguments {
     /// Decides which objects to remove, and removes nothing. Fails if a kept backup lacks a piece. If a full backup is
     /// really to be removed, it also verifies the files of the kept backups.
     async fn plan(&self, repository: &Repository) -> Result<Plan, Failure> {
-        let catalog = Catalog::read(repository).await?;
+        let catalog = Catalog::read(repository, LogScope::All).await?;
         catalog.warn_of_damage();
         let since = self.keep_days.map(|days| now_ns().saturating_sub(u64::from(days) * DAY_NS));
         let Some(first) = first_kept(&catalog.fulls, self.keep, since) else {
@@ -84,7 +88,6 @@ impl Arguments {
                 .advise("nothing was removed; take a full backup: jangbu backup run LOCATION"));
         };
         let pieces = repository.list("files").await?;
-        let segments = repository.list("log").await?;
         let (old, kept) = catalog.fulls.split_at(first);
         let needed = check_pieces(repository, kept, &pieces)?;
 
@@ -93,7 +96,7 @@ impl Arguments {
         let is_retention_met = self.keep.is_none_or(|keep| kept.len() >= keep as usize)
             && since.is_none_or(|since| kept[0].timestamp <= since);
         let oldest = if is_retention_met { kept[0].last.index } else { 0 };
-        let is_old = |name: &String| Span::parse(name).is_some_and(|span| span.last <= oldest);
+        let old_segments = catalog.log.segments.iter().filter(|(span, _)| span.last <= oldest);
         let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
         let damaged = damaged.map(|record| record.name.clone()).filter(|name| is_record_or_piece(name));
 
@@ -110,7 +113,7 @@ impl Arguments {
             oldest: kept[0].clone(),
             full_backups_kept: kept.len(),
             fulls,
-            segments: segments.into_iter().filter(|(name, _)| is_old(name)).collect(),
+            segments: old_segments.map(|(span, bytes)| (span.name(), *bytes)).collect(),
             pieces: pieces.into_iter().filter(|(name, _)| is_unneeded(name)).collect(),
         })
     }
@@ -169,8 +172,9 @@ fn check_pieces(
 async fn read_files(repository: &Repository, fulls: &[FullBackup]) -> Result<(), Failure> {
     let files = verify::files_of(fulls)?;
     let bar = progress::bar("verifying the retained backups", files.len() as u64);
+    let mut pieces = verify::reader_of(repository, &files);
     for (xxh3_128, bytes) in files {
-        verify::read_file(repository, &xxh3_128, bytes, std::io::sink()).await?;
+        verify::read_file(&mut pieces, &xxh3_128, bytes, std::io::sink()).await?;
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -190,20 +194,17 @@ struct Plan {
 impl Plan {
     /// Removes the objects, records first, and then checks that the remaining backups have all their pieces.
     async fn carry_out(&self, repository: &Repository) -> Result<(), Failure> {
-        let names = || self.fulls.iter().chain(self.segments.keys()).chain(self.pieces.keys());
-        let count = names().count();
+        let count = self.fulls.len() + self.segments.len() + self.pieces.len();
         let bar = progress::bar("removing", count as u64);
-        for name in names() {
-            interruption::progress(format!(
-                "{} of {count} objects were removed, and possibly one more",
-                bar.position()
-            ));
-            repository.remove(name).await?;
-            bar.inc(1);
+        // Records are removed oldest first. Without the record that ends it, a gap in the log would look like a loss.
+        for name in &self.fulls {
+            remove(repository, name, &bar, count).await?;
         }
+        let removals = self.segments.keys().chain(self.pieces.keys()).map(|name| remove(repository, name, &bar, count));
+        stream::iter(removals).buffer_unordered(REQUESTS_MAX).try_collect::<()>().await?;
         interruption::progress(format!("{count} of {count} objects were removed"));
         bar.finish_and_clear();
-        let left = Catalog::read(repository).await?;
+        let left = Catalog::read(repository, LogScope::None).await?;
         check_pieces(repository, &left.fulls, &repository.list("files").await?).map(drop)
     }
 
@@ -220,6 +221,14 @@ impl Plan {
             bytes_removed: self.segments.values().chain(self.pieces.values()).sum::<u64>().to_string(),
         }
     }
+}
+
+/// Removes one of `count` objects, and shows the progress.
+async fn remove(repository: &Repository, name: &str, bar: &ProgressBar, count: usize) -> Result<(), Failure> {
+    interruption::progress(format!("{} of {count} objects were removed, and possibly a few more", bar.position()));
+    repository.remove(name).await?;
+    bar.inc(1);
+    Ok(())
 }
 
 fn text_of(report: &Report) -> String {

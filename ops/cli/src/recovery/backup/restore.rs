@@ -41,7 +41,8 @@ use serde::Serialize;
 
 use super::{
     LocationArguments,
-    catalog::{Catalog, FullBackup, PIECE_BYTES},
+    catalog::{Catalog, FullBackup, LogScope, PIECE_BYTES, named_pieces},
+    read_ahead::ReadAhead,
     verify,
 };
 use crate::recovery::{
@@ -207,6 +208,7 @@ pub async fn restore_state(
 
 /// The full backup to start with, and the log segments after it.
 struct Plan {
+    catalog: Catalog,
     full: FullBackup,
     spans: Vec<Span>,
     /// The index of the last entry in the full backup and the segments.
@@ -218,7 +220,7 @@ impl Plan {
     /// Chooses the newest full backup that isn't after `moment`, and the segments that continue it. Fails if they are
     /// known not to reach that moment.
     async fn make(repository: &Repository, moment: Moment) -> Result<Plan, Failure> {
-        let catalog = Catalog::read(repository).await?;
+        let catalog = Catalog::read(repository, LogScope::All).await?;
         catalog.warn_of_damage();
         let is_early_enough = |full: &&FullBackup| match moment {
             Moment::End => true,
@@ -248,7 +250,7 @@ impl Plan {
             }
             _ => {}
         }
-        Ok(Plan { full, spans, end, moment })
+        Ok(Plan { catalog, full, spans, end, moment })
     }
 
     /// Fails unless `node_id` is above the ids of the snapshot's members. Members that joined later are checked when
@@ -344,11 +346,18 @@ impl Restorer<'_> {
     async fn copy_files(&mut self) -> Result<(), Failure> {
         let manifest = self.plan.full.manifest()?;
         let bar = progress::bytes("restoring", self.plan.full.bytes);
+        let mut missing = Vec::new();
         for (name, offset) in self.restoring.wants() {
             let Some(file) = manifest.file(&name) else { continue };
-            let mut offset = offset;
-            while offset < file.bytes {
-                let piece = verify::piece(self.repository, &file.xxh3_128, file.bytes, offset / PIECE_BYTES).await?;
+            if offset < file.bytes {
+                let pieces = named_pieces(&file.xxh3_128, file.bytes).skip((offset / PIECE_BYTES) as usize);
+                missing.push((name, offset, Vec::from_iter(pieces)));
+            }
+        }
+        let mut reader = ReadAhead::new(self.repository, missing.iter().flat_map(|(_, _, pieces)| pieces.clone()));
+        for (name, mut offset, pieces) in missing {
+            for (piece_name, length) in pieces {
+                let piece = reader.piece(&piece_name, length).await?;
                 let skip = (offset % PIECE_BYTES) as usize;
                 let data = Bytes::from(piece).slice(skip..);
                 let bytes = data.len() as u64;
@@ -376,8 +385,10 @@ impl Restorer<'_> {
         // This is set at the first entry after the wanted moment, to the position of the state that is then on disk.
         let mut persisted = None;
         let mut segments_ahead = 0;
-        for span in self.plan.spans.iter().filter(|span| span.last >= resumed_index) {
-            let segment = verify::segment(self.repository, *span).await?;
+        let spans: Vec<Span> = self.plan.spans.iter().copied().filter(|span| span.last >= resumed_index).collect();
+        let mut reader = self.plan.catalog.reader(self.repository, &spans);
+        for span in spans {
+            let segment = reader.segment(span).await?;
             for (index, entry) in &segment.entries {
                 if *index <= self.index() {
                     continue;

@@ -10,7 +10,8 @@
 //!   log continues after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
-//! * A lost marker, piece or segment is reported. Without --follow, the command fails after its backup is stored.
+//! * A lost marker, piece or listed segment is reported. Without --follow, the command fails after its backup is
+//!   stored.
 //! * A segment is stored, and progress is recorded in the cluster, only while the location has this cluster's marker.
 //! * Nothing of another cluster is stored, though one may come to answer at the same address.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
@@ -47,13 +48,17 @@ use jangbu_proto::{
 use jangbu_raft_store::manifest::FileInfo;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{sleep, sleep_until};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, sleep_until},
+};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     LocationArguments,
-    catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
+    catalog::{Catalog, FullBackup, LogScope, PIECE_BYTES, named_pieces, piece_name, pieces},
     megabytes,
+    read_ahead::ReadAhead,
     reporter::Reporter,
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
 };
@@ -192,12 +197,14 @@ impl Arguments {
             recorded_index: 0,
         };
         let mut shutdown = interruption::graceful_shutdown("storing the log entries that were read");
-        let catalog = shutdown.or(Catalog::read(&repository)).await?;
+        // If no new full backup can be made, a restore needs the whole log after the last one.
+        let scope = if source.status.state_damage.is_empty() { LogScope::Recent } else { LogScope::All };
+        let catalog = shutdown.or(Catalog::read(&repository, scope)).await?;
         let mut losses = Vec::from_iter(lost_marker);
         losses.extend(shutdown.or(catalog.incomplete_fulls(&repository)).await?);
         if !catalog.lost_segments().is_empty() {
             // A concurrent `prune` may have removed segments after the records were listed, so the loss is confirmed.
-            losses.extend(shutdown.or(Catalog::read(&repository)).await?.lost_segments());
+            losses.extend(shutdown.or(Catalog::read(&repository, scope)).await?.lost_segments());
         }
         for loss in &losses {
             archiver.spinner.suspend(|| output::note(format!("warning: {loss}")));
@@ -405,7 +412,7 @@ fn objects_vanished(repository: &Repository) -> Failure {
 /// Returns the node that was read for the newest full backup. Fails if that backup has an old format.
 async fn previous_source_node(location: &Location) -> Result<Option<u64>, Failure> {
     let Some(repository) = location.open().await? else { return Ok(None) };
-    let catalog = Catalog::read(&repository).await?;
+    let catalog = Catalog::read(&repository, LogScope::None).await?;
     let Some(newest) = catalog.newest() else { return Ok(None) };
     if old_formats::backup::format_of(&repository, newest).is_some() {
         let why = format!("{} contains backups of an old format, which can only be restored", repository.location());
@@ -452,17 +459,28 @@ async fn copy_files(
 ) -> Result<u64, Failure> {
     let bar = progress::bytes("backing up", full.bytes);
     spinner.set_message("");
-    let mut copier = FileCopier { repository, reader, rate_limit, bar, bytes_new: 0 };
-    for file in &full.manifest()?.files {
+    let files = full.manifest()?.files;
+    let reused = ReadAhead::new(repository, files.iter().flat_map(|file| reusable_pieces(file, stored_pieces)));
+    let mut copier = FileCopier { repository, reused, upload: None, reader, rate_limit, bar, bytes_new: 0 };
+    for file in &files {
         copier.copy_file(file, stored_pieces).await?;
     }
+    copier.finish_upload().await?;
     copier.bar.finish_and_clear();
     Ok(copier.bytes_new)
+}
+
+/// Returns the name and size of each piece at the start of a file that is stored already.
+fn reusable_pieces(file: &FileInfo, stored_pieces: &BTreeMap<String, u64>) -> Vec<(String, u64)> {
+    named_pieces(&file.xxh3_128, file.bytes).take_while(|(name, _)| stored_pieces.contains_key(name)).collect()
 }
 
 /// Copies the files of a node's snapshot into the repository, in pieces.
 struct FileCopier<'a> {
     repository: &'a Repository,
+    reused: ReadAhead<'a>,
+    /// The task that stores a piece while the next piece is read from the node.
+    upload: Option<JoinHandle<Result<(), Failure>>>,
     reader: &'a mut SnapshotReader,
     rate_limit: &'a mut RateLimit,
     bar: ProgressBar,
@@ -475,10 +493,8 @@ impl FileCopier<'_> {
     async fn copy_file(&mut self, file: &FileInfo, stored_pieces: &BTreeMap<String, u64>) -> Result<(), Failure> {
         let mut reused_count = 0;
         let mut hasher = Xxh3::new();
-        for (piece, bytes) in
-            pieces(file.bytes).take_while(|(piece, _)| stored_pieces.contains_key(&name(file, *piece)))
-        {
-            match super::verify::piece(self.repository, &file.xxh3_128, file.bytes, piece).await {
+        for (name, bytes) in reusable_pieces(file, stored_pieces) {
+            match self.reused.piece(&name, bytes).await {
                 Ok(stored) => hasher.update(&stored),
                 Err(damage) if damage.kind == Kind::Unhealthy => {
                     self.bar.suspend(|| output::note(format!("copying it again: {damage}")));
@@ -534,7 +550,7 @@ impl FileCopier<'_> {
             // The last piece is stored only when the checksum of all is right.
             while gathered.len() as u64 > PIECE_BYTES {
                 let rest = gathered.split_off(PIECE_BYTES as usize);
-                self.repository.put(&name(file, piece), &gathered).await?;
+                self.start_upload(name(file, piece), gathered).await?;
                 piece += 1;
                 gathered = rest;
             }
@@ -543,10 +559,23 @@ impl FileCopier<'_> {
             return Ok(false);
         }
         for bytes in gathered.chunks(PIECE_BYTES as usize) {
-            self.repository.put(&name(file, piece), bytes).await?;
+            self.start_upload(name(file, piece), bytes.to_vec()).await?;
             piece += 1;
         }
         Ok(true)
+    }
+
+    /// Waits until the previous piece is stored, and starts to store this piece.
+    async fn start_upload(&mut self, name: String, piece: Vec<u8>) -> Result<(), Failure> {
+        self.finish_upload().await?;
+        let repository = self.repository.clone();
+        self.upload = Some(tokio::spawn(async move { repository.put(&name, &piece).await }));
+        Ok(())
+    }
+
+    async fn finish_upload(&mut self) -> Result<(), Failure> {
+        let Some(upload) = self.upload.take() else { return Ok(()) };
+        upload.await.map_err(std::io::Error::other)?
     }
 }
 
@@ -597,7 +626,8 @@ impl LogArchiver<'_> {
         let Some(newest) = catalog.newest() else { return Ok(()) };
         self.newest_full = newest.last;
         self.last_archived = newest.last;
-        if let Some(span) = catalog.segments_after(newest.last.index).last() {
+        let after = newest.last.index.max(catalog.listed_after());
+        if let Some(span) = catalog.segments_after(after).last() {
             match super::verify::segment(self.repository, *span).await {
                 Ok(mut segment) => {
                     self.last_archived = segment.last;

@@ -22,8 +22,9 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     LocationArguments,
-    catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
+    catalog::{Catalog, FullBackup, LogScope, named_pieces},
     megabytes,
+    read_ahead::ReadAhead,
     recorded_end::RecordedEnd,
 };
 
@@ -43,21 +44,9 @@ struct Report {
     faults: Vec<String>,
 }
 
-/// Reads a segment of the log.
+/// Reads a single segment of the log.
 pub async fn segment(repository: &Repository, span: Span) -> Result<Segment, Failure> {
-    let name = span.name();
-    Segment::parse(repository.get(&name).await?, span).map_err(|why| repository.damaged(&name, &why))
-}
-
-/// Reads a piece of a file of `bytes` bytes, and checks its length: without a key, its checksum can be forged.
-pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: u64) -> Result<Vec<u8>, Failure> {
-    let name = piece_name(xxh3_128, bytes, number);
-    let expected = PIECE_BYTES.min(bytes - number * PIECE_BYTES);
-    let data = repository.get(&name).await?;
-    if data.len() as u64 != expected {
-        return Err(repository.damaged(&name, &format!("it has {} bytes instead of {expected}", data.len())));
-    }
-    Ok(data)
+    ReadAhead::new(repository, []).segment(span).await
 }
 
 /// Verifies a repository and prints the report. Fails if there is a fault or no full backup, or if the cluster doesn't
@@ -83,12 +72,13 @@ pub async fn run(arguments: &LocationArguments, global: &GlobalOptions) -> Resul
 
 /// Reads and checks every file and log segment. An object that fails becomes a fault in the report.
 async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<Report, Failure> {
-    let catalog = Catalog::read(repository).await?;
+    let catalog = Catalog::read(repository, LogScope::All).await?;
+    let spans: Vec<Span> = catalog.log.segments.keys().copied().collect();
     let mut report = Report {
         location: repository.location().to_owned(),
         cluster_id: repository.cluster_id().to_owned(),
         full_backups_count: catalog.fulls.len(),
-        segments_count: catalog.spans.len(),
+        segments_count: spans.len(),
         bytes_read: String::new(),
         restorable_to: catalog.newest().map_or(0, |full| catalog.restorable_to(full.last.index)),
         recorded_to,
@@ -96,10 +86,11 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
         faults: catalog.faults(),
     };
     let files = files_of(&catalog.fulls)?;
-    let bar = progress::bar("verifying", (files.len() + catalog.spans.len()) as u64);
+    let bar = progress::bar("verifying", (files.len() + spans.len()) as u64);
     let mut bytes_read = 0;
+    let mut pieces = reader_of(repository, &files);
     for (xxh3_128, bytes) in files {
-        match read_file(repository, &xxh3_128, bytes, io::sink()).await {
+        match read_file(&mut pieces, &xxh3_128, bytes, io::sink()).await {
             Ok(()) => bytes_read += bytes,
             Err(failure) => report.faults.push(failure.message),
         }
@@ -107,8 +98,9 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
     }
     // A cluster whose nodes were rolled back to disk snapshots reuses its indexes; only the log ids differ.
     let mut ends: BTreeMap<u64, LogId> = catalog.fulls.iter().map(|full| (full.last.index, full.last)).collect();
-    for span in &catalog.spans {
-        match segment(repository, *span).await {
+    let mut segments = catalog.reader(repository, &spans);
+    for span in &spans {
+        match segments.segment(*span).await {
             Ok(segment) => {
                 bytes_read += segment.entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
                 let mut ends_within = ends.range(segment.after.index..=span.last);
@@ -136,23 +128,29 @@ pub fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure
     Ok(files)
 }
 
+/// Returns a reader that expects the pieces of these files to be asked for.
+pub fn reader_of<'a>(repository: &'a Repository, files: &BTreeSet<(String, u64)>) -> ReadAhead<'a> {
+    ReadAhead::new(repository, files.iter().flat_map(|(xxh3_128, bytes)| named_pieces(xxh3_128, *bytes)))
+}
+
 /// Reads a file's pieces, writes them to `copy`, and compares the file's checksum.
 pub async fn read_file(
-    repository: &Repository,
+    reader: &mut ReadAhead<'_>,
     xxh3_128: &str,
     bytes: u64,
     mut copy: impl Write,
 ) -> Result<(), Failure> {
     let mut hasher = Xxh3::new();
-    for (number, _) in pieces(bytes) {
-        let data = piece(repository, xxh3_128, bytes, number).await?;
+    for (name, length) in named_pieces(xxh3_128, bytes) {
+        let data = reader.piece(&name, length).await?;
         hasher.update(&data);
         copy.write_all(&data)?;
     }
     if text::hex(&hasher.digest128().to_be_bytes()) == xxh3_128 {
         return Ok(());
     }
-    Err(repository.damaged(&format!("files/{xxh3_128}-{bytes}"), "its pieces don't match the checksum in its name"))
+    let name = format!("files/{xxh3_128}-{bytes}");
+    Err(reader.repository.damaged(&name, "its pieces don't match the checksum in its name"))
 }
 
 fn text_of(report: &Report) -> String {

@@ -10,7 +10,7 @@ use jangbu_program::{
 use jangbu_raft_store::restore::Restoring;
 
 use super::{OldFormat, replay::Replay, state::OldState, workspace::Workspace};
-use crate::recovery::backup::{catalog::FullBackup, restore::failed, verify};
+use crate::recovery::backup::{catalog::FullBackup, read_ahead::ReadAhead, restore::failed, verify};
 
 /// The format of a full backup's record in all old formats. It is the only difference between the backups of directory
 /// formats 10 and 11, apart from their snapshots.
@@ -32,10 +32,11 @@ pub(in crate::recovery) async fn convert(
     let manifest = full.manifest()?;
     let scratch = workspace.scratch().during(|| workspace.dir.display().to_string())?;
     let bar = progress::bytes("restoring", full.bytes);
+    let mut pieces = ReadAhead::new(repository, full.pieces()?);
     for file in &manifest.files {
         let path = scratch.join(&file.name);
         let copy = File::create(&path).during(|| path.display().to_string())?;
-        verify::read_file(repository, &file.xxh3_128, file.bytes, bar.wrap_write(copy)).await?;
+        verify::read_file(&mut pieces, &file.xxh3_128, file.bytes, bar.wrap_write(copy)).await?;
     }
     bar.finish_and_clear();
 

@@ -18,7 +18,10 @@ use jangbu_raft_store::{
 use openraft::EntryPayload;
 
 use super::store_failure;
-use crate::recovery::backup::{catalog::Catalog, verify};
+use crate::recovery::backup::{
+    catalog::{Catalog, LogScope},
+    verify,
+};
 
 /// The backup of the survivor's cluster.
 pub(super) struct Archive {
@@ -42,11 +45,11 @@ pub(super) struct Addition {
 impl Archive {
     /// Finds the end of the backup. Fails if the newest object is damaged.
     pub(super) async fn read(repository: Repository) -> Result<Archive, Failure> {
-        let catalog = Catalog::read(&repository).await?;
+        let catalog = Catalog::read(&repository, LogScope::All).await?;
         catalog.warn_of_damage();
         let end_index = catalog.last_archived();
         let newest_full = catalog.newest().map(|full| full.last).filter(|last| last.index == end_index);
-        let newest_span = catalog.spans.iter().find(|span| span.last == end_index);
+        let newest_span = catalog.log.segments.keys().find(|span| span.last == end_index);
         let end = match (newest_full, newest_span) {
             (Some(last), _) => Some(last),
             (None, Some(span)) => Some(verify::segment(&repository, *span).await?.last),
@@ -75,8 +78,9 @@ impl Archive {
         }
         let spans = self.catalog.segments_after(self.catalog.newest().map_or(0, |full| full.last.index));
         let bar = progress::bar("checking the backup", spans.len() as u64);
+        let mut reader = self.catalog.reader(&self.repository, &spans);
         for span in spans {
-            for (_, encoded) in verify::segment(&self.repository, span).await?.entries {
+            for (_, encoded) in reader.segment(span).await?.entries {
                 if let Ok(Entry { payload: EntryPayload::Membership(membership), .. }) = decode_entry(encoded) {
                     ids.extend(membership.nodes().map(|(id, _)| *id));
                 }
@@ -112,8 +116,9 @@ impl Archive {
         let spans = self.catalog.segments_after(history.committed().log_id.index);
         let mut addition = Addition { spans: spans.clone(), ..Addition::default() };
         let bar = progress::bar("checking the backup", spans.len() as u64);
+        let mut reader = self.catalog.reader(&self.repository, &spans);
         for span in spans {
-            let segment = verify::segment(&self.repository, span).await?;
+            let segment = reader.segment(span).await?;
             add_segment(history, segment, &mut addition).map_err(|why| self.repository.damaged(&span.name(), &why))?;
             bar.inc(1);
         }
@@ -124,8 +129,9 @@ impl Archive {
     /// Writes the entries that [`Self::complete`] has found to the survivor's log.
     pub(super) async fn copy(&self, addition: &Addition, recovery: &mut Recovery) -> Result<(), Failure> {
         let bar = progress::bar("copying entries from the backup", addition.spans.len() as u64);
+        let mut reader = self.catalog.reader(&self.repository, &addition.spans);
         for span in &addition.spans {
-            let segment = verify::segment(&self.repository, *span).await?;
+            let segment = reader.segment(*span).await?;
             let entries = segment.entries.into_iter().map(|(_, entry)| entry);
             recovery.add_committed(entries).await.map_err(store_failure)?;
             bar.inc(1);
