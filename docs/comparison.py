@@ -11,27 +11,23 @@ DOCS = Path(__file__).parent
 COLOURS = {"Jangbu": "#0b6bcb", "PostgreSQL": "#6e7781", "TigerBeetle": "#b6bec7"}
 TABLE_HEADER = f"| workload | {' | '.join(COLOURS)} |"
 TITLE = "Operations per second"
-SUBTITLE = "Three replicas on two shared cores, without TLS. Longer is better. Each panel has its own scale."
+SUBTITLE = "Three replicas on two shared cores. Longer is better. Each panel has its own scale."
 FOOTNOTES = [
     "Each bar shows the median of three rounds. The whiskers mark the slowest and fastest rounds.",
-    "Jangbu uses one client per node. With 1 client, 1 caller or Python, it uses one at the leader, like TigerBeetle.",
-    "Unbatched and stale reads change only how Jangbu is called. The other systems show their baseline results.",
+    "A worker has its own connection and one call in flight. Callers share clients, which batch their calls except with"
+    " PostgreSQL.",
+    "Checkouts use TLS, which TigerBeetle doesn't support. TigerBeetle accepts at most 64 clients.",
 ]
 
-# A row whose name has this ending is drawn as a second bar for Jangbu, in the panel of the row without the ending.
-ONE_CLIENT = ", one client"
-# The rows with these endings have no panel.
-WITHOUT_PANEL = (ONE_CLIENT, ", as a chain", ", random ids")
-
-COLUMNS = 3
+COLUMNS = 4
 
 # These sizes are in pixels.
 MARGIN = 20
 HEADER_HEIGHT = 92
-PANEL_WIDTH = 290
-PANEL_HEIGHT = 126
-LABEL_WIDTH = 108
-LONGEST_BAR = 110
+PANEL_WIDTH = 240
+PANEL_HEIGHT = 104
+LABEL_WIDTH = 80
+LONGEST_BAR = 90
 LINE_HEIGHT = 22
 
 
@@ -78,17 +74,8 @@ def read_workloads():
 
 
 def read_panels():
-    """Returns each panel's name, and its rates by label."""
-    workloads = dict(read_workloads())
-    panels = []
-    for name, rates in workloads.items():
-        if name.endswith(WITHOUT_PANEL):
-            continue
-        bars = {}
-        if name + ONE_CLIENT in workloads:
-            bars["Jangbu, 1 client"] = workloads[name + ONE_CLIENT]["Jangbu"]
-            bars["Jangbu, 3 clients"] = rates.pop("Jangbu")
-        panels.append((name, bars | rates))
+    """Returns each panel's name, and its rates by system."""
+    panels = list(read_workloads())
     if len(panels) % COLUMNS != 0:
         raise SystemExit(f"the table in benchmarks.md has {len(panels)} rows to draw, not a multiple of {COLUMNS}")
     return panels
@@ -105,13 +92,12 @@ def panel(x, y, name, rates):
     best_median = max(rate.median for rate in rates.values())
     pixels_per_operation = LONGEST_BAR / max(rate.highest for rate in rates.values())
     bar_x = x + LABEL_WIDTH
-    for label, rate in rates.items():
-        system = label.partition(",")[0]
+    for system, rate in rates.items():
         y += LINE_HEIGHT
         length = round(rate.median * pixels_per_operation)
         lowest_x = bar_x + round(rate.lowest * pixels_per_operation)
         highest_x = bar_x + round(rate.highest * pixels_per_operation)
-        yield text(x, y, label)
+        yield text(x, y, system)
         yield f'<rect x="{bar_x}" y="{y - 12}" width="{length}" height="15" fill="{COLOURS[system]}"/>'
         yield f'<path d="M{lowest_x} {y - 8} v8 m0 -4 H{highest_x} m0 -4 v8" stroke="#1f2328" fill="none"/>'
         yield text(highest_x + 6, y, f"{rate.median:,}", bold=rate.median == best_median)

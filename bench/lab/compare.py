@@ -1,22 +1,29 @@
-"""Books orders or rides in a closed loop for `jangbu-lab compare`, through the asyncio client of one system.
+"""Books orders or rides in a closed loop for `jangbu-lab compare`, through the Python client of one system.
 
-The first line of the output is `ready`, which starts the clock. After the load, each operation has a line with its
-start time and its latency, in nanoseconds. Any failed call fails the process.
+With --callers, that many asyncio tasks share one client. With --worker, the process is one of several workers, and
+books one order at a time through the synchronous client.
+
+The first line of the output is `ready`. The load starts when standard input is closed. After the load, each operation
+has a line with its start time and its latency, in nanoseconds. Any failed call fails the process.
 """
 
 import argparse
 import asyncio
+import atexit
 import itertools
+import os
 import random
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-JANGBU_SOURCES = Path(__file__).resolve().parents[2] / "clients/python/src"
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "clients/python/src"))
 
-# The lab has created the accounts in this ledger.
+# The lab has created the numeric accounts in the first of these ledgers, and the named accounts in the second.
 LEDGER = 700
+LEDGER_NAME = "eur"
 CODE = 1
 
 
@@ -28,19 +35,24 @@ class Order(NamedTuple):
     splits: list[tuple[int, int]]
 
 
-def draw_order(accounts_count):
-    """Draws an order as src/compare/workload.rs does. Account ids start at 1, and the last account gets all fees."""
-    third = (accounts_count - 1) // 3
+def draw_order(arguments: argparse.Namespace) -> Order:
+    """Draws an order as src/compare/workload.rs does. Account ids start at 1, and the last accounts get the fees."""
+    last_courier = arguments.accounts - arguments.fee_accounts
+    third = last_courier // 3
     buyer = random.randint(1, third)
     seller = random.randint(third + 1, 2 * third)
-    courier = random.randint(2 * third + 1, accounts_count - 1)
+    courier = random.randint(2 * third + 1, last_courier)
+    fees = random.randint(last_courier + 1, arguments.accounts)
     price = random.randint(100, 1000)
-    return Order(buyer, seller, price, [(courier, price // 5), (accounts_count, price // 10)])
+    return Order(buyer, seller, price, [(courier, price // 5), (fees, price // 10)])
+
+
+def account_name(account_id: int) -> str:
+    return f"wallet:{account_id - 1}"
 
 
 class Jangbu:
     def __init__(self, addresses):
-        sys.path.insert(0, str(JANGBU_SOURCES))
         import jangbu
 
         self.library = jangbu
@@ -65,12 +77,13 @@ class Jangbu:
 
 
 class TigerBeetle:
-    def __init__(self, addresses):
+    def __init__(self, addresses, is_async=True):
         import tigerbeetle
 
         self.library = tigerbeetle
         self.flags = tigerbeetle.TransferFlags
-        self.client = tigerbeetle.ClientAsync(cluster_id=1, replica_addresses=addresses)
+        client_class = tigerbeetle.ClientAsync if is_async else tigerbeetle.ClientSync
+        self.client = client_class(cluster_id=1, replica_addresses=addresses)
         self.ids = itertools.count(tigerbeetle.id())
 
     async def order(self, order):
@@ -96,15 +109,87 @@ class TigerBeetle:
         return self.library.Transfer(next(self.ids), debit, credit, amount, ledger=LEDGER, code=CODE, flags=flags)
 
     async def create(self, transfers):
-        for result in await self.client.create_transfers(transfers):
+        self.check(await self.client.create_transfers(transfers))
+
+    def check(self, results: list[Any]) -> None:
+        for result in results:
             if result.status != self.library.CreateTransferStatus.CREATED:
                 raise RuntimeError(f"a transfer is refused: {result.status!r}")
 
 
+def jangbu_worker(addresses: str, number: int) -> Callable[[Order], None]:
+    from jangbu import Client, Item, Split
+
+    # A client prefers its first node, so the workers are spread over the nodes.
+    nodes = addresses.split(",")
+    first = number % len(nodes)
+    os.environ["JANGBU_HTTP_ENDPOINTS"] = ",".join(nodes[first:] + nodes[:first])
+    ledger = Client.from_env().ledger(LEDGER_NAME)
+
+    def book(order: Order) -> None:
+        splits = [Split(account_name(account), amount=amount) for account, amount in order.splits]
+        sources = [account_name(order.buyer)]
+        item = Item(amount=order.price, sources=sources, to=account_name(order.seller), splits=splits)
+        ledger.pay(f"{time.time_ns()}-{number}", [item])
+
+    return book
+
+
+def postgres_worker(addresses: str, number: int) -> Callable[[Order], None]:
+    import psycopg
+
+    cursor = psycopg.connect(addresses, sslmode="require", autocommit=True, prepare_threshold=0).cursor()
+    # The ids below 2^40 belong to the transfers that the lab has loaded.
+    ids = itertools.count((number + 1) << 40, step=3)
+
+    def book(order: Order) -> None:
+        (courier, delivery), (fees, fee) = order.splits
+        names = [account_name(account) for account in (order.buyer, order.seller, courier, fees)]
+        amounts = [order.price, delivery, fee]
+        cursor.execute("select pay_named_order(%s, %s, %s)", (next(ids), names, amounts))
+
+    return book
+
+
+def tigerbeetle_worker(addresses: str, _number: int) -> Callable[[Order], None]:
+    system = TigerBeetle(addresses, is_async=False)
+    atexit.register(system.client.close)
+
+    def book(order: Order) -> None:
+        system.check(system.client.create_transfers(system.chain(order)))
+
+    return book
+
+
 SYSTEMS = {"jangbu": Jangbu, "tigerbeetle": TigerBeetle}
+# Each of these functions connects to a system, and returns a function that books an order or raises an exception.
+WORKERS = {"jangbu": jangbu_worker, "postgres": postgres_worker, "tigerbeetle": tigerbeetle_worker}
 
 
-async def main(arguments):
+def wait_for_start() -> int:
+    """Reports that the client has connected, waits for the lab, and returns the start time in nanoseconds."""
+    print("ready", flush=True)
+    sys.stdin.read()
+    return time.monotonic_ns()
+
+
+def run_worker(arguments: argparse.Namespace) -> None:
+    random.seed(f"{arguments.seed}-{arguments.worker}")
+    book = WORKERS[arguments.system](arguments.addresses, arguments.worker)
+    lines = []
+    # The first call opens the connection.
+    book(draw_order(arguments))
+    began_ns = wait_for_start()
+    until_ns = began_ns + arguments.seconds * 1e9
+    while time.monotonic_ns() < until_ns:
+        order = draw_order(arguments)
+        sent_ns = time.monotonic_ns()
+        book(order)
+        lines.append(f"{sent_ns - began_ns} {time.monotonic_ns() - sent_ns}\n")
+    sys.stdout.writelines(lines)
+
+
+async def run_callers(arguments):
     random.seed(arguments.seed)
     system = SYSTEMS[arguments.system](arguments.addresses)
     book = system.ride if arguments.work == "ride" else system.order
@@ -113,27 +198,33 @@ async def main(arguments):
     async def call_in_a_loop(began_ns):
         until_ns = began_ns + arguments.seconds * 1e9
         while time.monotonic_ns() < until_ns:
-            order = draw_order(arguments.accounts)
+            order = draw_order(arguments)
             sent_ns = time.monotonic_ns()
             await book(order)
             lines.append(f"{sent_ns - began_ns} {time.monotonic_ns() - sent_ns}\n")
 
     async with system.client:
         # The first call opens the connection.
-        await book(draw_order(arguments.accounts))
-        print("ready", flush=True)
-        began_ns = time.monotonic_ns()
+        await book(draw_order(arguments))
+        began_ns = wait_for_start()
         await asyncio.gather(*(call_in_a_loop(began_ns) for _ in range(arguments.callers)))
     sys.stdout.writelines(lines)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("system", choices=SYSTEMS)
+    parser.add_argument("system", choices=WORKERS)
     parser.add_argument("work", choices=["order", "ride"])
-    parser.add_argument("addresses", help="the replicas, separated by commas")
+    parser.add_argument("addresses", help="the replicas, separated by commas, or PostgreSQL's connection string")
     parser.add_argument("--accounts", type=int, required=True)
-    parser.add_argument("--callers", type=int, required=True)
+    parser.add_argument("--fee-accounts", type=int, required=True)
+    role = parser.add_mutually_exclusive_group(required=True)
+    role.add_argument("--callers", type=int, help="the number of tasks")
+    role.add_argument("--worker", type=int, help="this worker's number, from 0")
     parser.add_argument("--seconds", type=float, required=True)
     parser.add_argument("--seed", type=int, required=True)
-    asyncio.run(main(parser.parse_args()))
+    arguments = parser.parse_args()
+    if arguments.worker is None:
+        asyncio.run(run_callers(arguments))
+    else:
+        run_worker(arguments)

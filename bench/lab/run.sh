@@ -29,7 +29,7 @@ prepare_build
 launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
-    *" compare "*) need python3; use_postgres ;;
+    *" compare "*) need python3; use_postgres; use_venv bench/lab ;;
     *" overload "*) need python3 javac:default-jdk-headless; use_node; use_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs strace faketime; launcher=as_root ;;
     *" soak "*)

@@ -28,7 +28,7 @@ def test_the_chart_is_current(tmp_path):
 @pytest.mark.parametrize(
     ("row", "error"),
     [
-        ("", "has 1 rows"),
+        ("", "has 10 rows"),
         ("| rides | 9 (1–3) | 2 (1–3) | 2 (1–3) | 4.5 |", "outside its range"),
         ("| rides | 2,0 (1–30) | 2 (1–3) | 2 (1–3) | 10 |", "must have the form"),
         ("| rides | 2 (1–3) | 2 (1–3) | 2 (1–3) | 1.5 |", "its rates give 1.00"),

@@ -4,19 +4,20 @@
 //!     workload   what is requested: pure, the same for every system
 //!     system     what a system must be able to do          jangbu  postgres  tigerbeetle
 //!     name       starts a system by its name
-//!     driver     callers in a closed loop;  python: the same loop in a Python process
+//!     driver     callers in a closed loop;  python: the same loop in Python processes
 //!     measure    one workload on one system
 //!     report     medians, spreads, ratios and targets: tables or JSON
 //! ```
 //!
 //! Runs of the systems are interleaved, round by round, each with three fresh replicas that sync what they acknowledge.
+//! The workloads with TLS get three further replicas.
 //! Compare ratios within one run, never results of different runs or machines.
 //!
 //! Invariants
 //! * The highest rate and the latency of reads are measured on the same data in every system.
 //! * A result counts only if all three replicas are still running at the end of the load.
 //! * An interrupted or failed run still reports what it has measured.
-//! * A system other than Jangbu that fails or hangs ends only its own round. The run then exits with an error.
+//! * A system other than Jangbu that fails or hangs loses only its own results. The run then exits with an error.
 //!
 //! Not here: proofs that nothing is lost (`jangbu verify`, `jangbu demo`, the simulation).
 
@@ -48,7 +49,7 @@ use jangbu_program::{
 };
 
 use self::{
-    measure::{Outcome, Times},
+    measure::Times,
     name::Name,
     report::{FailedRound, Report},
     system::System,
@@ -68,9 +69,11 @@ const PHASE_PATIENCE: Duration = Duration::from_secs(180);
   jangbu-lab compare                                all workloads, and the failover
   jangbu-lab compare --systems jangbu --rounds 1    Jangbu only
   jangbu-lab compare --rows orders                  workloads whose name contains a word
+  jangbu-lab compare --systems jangbu --rows 'orders, 48' --rounds 1 --seconds 30
+                                                    one workload, long enough to attach a profiler
 
-TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.
-Its Python rows are skipped unless python3 can import `tigerbeetle`.")]
+TigerBeetle must be 0.18.2 or later, and needs 10 GiB of memory.
+The Python rows of the other systems need the packages of bench/lab/requirements.txt, which run.sh installs.")]
 pub struct Arguments {
     /// The systems to compare. By default, TigerBeetle is included if `tigerbeetle` is on the PATH.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = Name::usual())]
@@ -85,7 +88,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=20))]
     rounds: u32,
     /// Duration of each measurement, after a warm-up of half a second.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: u32,
     /// A directory for the systems' data, which needs up to 20 GB. It is created at the start and removed at the end.
     #[arg(long, value_name = "DIR", default_value_os_t = nodes::default_directory())]
@@ -121,9 +124,7 @@ impl Arguments {
         ended?;
         match report.failed_rounds.len() {
             0 => Ok(()),
-            count => {
-                Err(Failure::general(format!("failed rounds of other systems: {count}; see the report for details")))
-            }
+            count => Err(Failure::general(format!("failures of other systems: {count}; see the report for details"))),
         }
     }
 
@@ -134,55 +135,54 @@ impl Arguments {
         }
         let steps = u64::from(self.rounds) * self.systems.len() as u64;
         let bar = progress::bar("measuring", steps);
-        let announce = |text: String| bar.set_message(text);
         for round in 1..=self.rounds {
-            let note = |outcome: &Outcome| {
-                bar.suspend(|| output::note(format!("round {round}: {}", outcome.text())));
-            };
+            let note = |text: String| bar.suspend(|| output::note(format!("round {round}: {text}")));
             for &name in &self.systems {
-                let directory = self.directory(name)?;
-                match self.measure_round(name, &directory, round, report, &announce, &note).await {
-                    Ok(()) => {}
-                    Err(error) if name == Name::Jangbu => return Err(error.context(format!("jangbu, round {round}"))),
-                    Err(error) => {
-                        let failed = FailedRound { system: name.text(), round, cause: format!("{error:#}") };
-                        bar.suspend(|| output::note(failed.text()));
-                        report.failed_rounds.push(failed);
+                let announce = |phase: &str| bar.set_message(format!("{}, round {round}: {phase}", name.text()));
+                let turn = Turn { name, round, announce: &announce, note: &note };
+                for has_tls in [false, true] {
+                    let directory = self.directory(name)?;
+                    if let Err(error) = self.measure_replicas(&turn, &directory, has_tls, report).await {
+                        turn.record_failure(error, report).with_context(|| format!("jangbu, round {round}"))?;
                     }
+                    fs::remove_dir_all(&directory).during(|| directory.display().to_string())?;
                 }
                 bar.inc(1);
-                fs::remove_dir_all(&directory).during(|| directory.display().to_string())?;
             }
         }
         bar.finish_and_clear();
         Ok(())
     }
 
-    /// Starts a system, measures it, and stops it.
-    async fn measure_round(
+    /// Starts a system, measures either the workloads with TLS or those without it, and stops the system.
+    async fn measure_replicas(
         &self,
-        name: Name,
+        turn: &Turn<'_>,
         directory: &Path,
-        round: u32,
+        has_tls: bool,
         report: &mut Report,
-        announce: &dyn Fn(String),
-        note: &dyn Fn(&Outcome),
     ) -> Result<()> {
-        let announce = |phase: &str| announce(format!("{}, round {round}: {phase}", name.text()));
-        let mut system = self.phase("starting", &announce, name.start(directory)).await?;
-        self.phase(PRELOAD.name, &announce, preload(system.as_ref())).await?;
-        let able: Vec<_> = self.chosen().into_iter().filter(|row| system.can(row)).collect();
-        for rows in groups(name, &able) {
-            let measuring = measure::highest_rate(system.as_ref(), rows[0], u64::from(round), self.times());
-            let outcome = self.phase(rows[0].name, &announce, measuring).await?;
-            note(&outcome);
-            for row in rows {
-                report.outcomes.push(Outcome { row: row.name, ..outcome.clone() });
+        let rows: Vec<_> = self.chosen().into_iter().filter(|row| row.has_tls() == has_tls).collect();
+        let has_failover = self.is_chosen(&FAILOVER) && !has_tls;
+        if rows.is_empty() && !has_failover {
+            return Ok(());
+        }
+
+        let mut system = self.phase("starting", turn.announce, turn.name.start(directory, has_tls)).await?;
+        self.phase(PRELOAD.name, turn.announce, preload(system.as_ref())).await?;
+        for row in rows.into_iter().filter(|row| system.can(row)) {
+            let measuring = measure::highest_rate(system.as_ref(), row, u64::from(turn.round), self.times());
+            match self.phase(row.name, turn.announce, measuring).await {
+                Ok(outcome) => {
+                    (turn.note)(outcome.text());
+                    report.outcomes.push(outcome);
+                }
+                Err(error) => turn.record_failure(error, report)?,
             }
         }
         // The failover is last, because the killed leader isn't restarted.
-        if self.is_chosen(&FAILOVER) {
-            let failover = self.phase(FAILOVER.name, &announce, measure::failover(system.as_mut())).await?;
+        if has_failover {
+            let failover = self.phase(FAILOVER.name, turn.announce, measure::failover(system.as_mut())).await?;
             report.failovers.extend(failover);
         }
         Ok(())
@@ -233,17 +233,27 @@ async fn preload(system: &dyn System) -> Result<()> {
     system.finish_preload().await
 }
 
-/// Groups the rows that share one measurement of a system. Jangbu is measured for each row. Another system is measured
-/// once for all rows that differ only in how they use Jangbu.
-fn groups(name: Name, rows: &[&'static Row]) -> Vec<Vec<&'static Row>> {
-    let mut groups: Vec<Vec<&'static Row>> = Vec::new();
-    for &row in rows {
-        match groups.iter().position(|group| group[0].has_requests_of(row)) {
-            Some(index) if name != Name::Jangbu => groups[index].push(row),
-            _ => groups.push(vec![row]),
+/// One system's part of a round.
+struct Turn<'a> {
+    name: Name,
+    round: u32,
+    /// Shows the current phase in the progress bar.
+    announce: &'a dyn Fn(&str),
+    /// Prints a line above the progress bar.
+    note: &'a dyn Fn(String),
+}
+
+impl Turn<'_> {
+    /// Adds the failure of another system to the report. A failure of Jangbu is returned, and ends the run.
+    fn record_failure(&self, error: anyhow::Error, report: &mut Report) -> Result<()> {
+        if self.name == Name::Jangbu {
+            return Err(error);
         }
+        let failed = FailedRound { system: self.name.text(), round: self.round, cause: format!("{error:#}") };
+        (self.note)(format!("{} failed: {}", failed.system, failed.cause));
+        report.failed_rounds.push(failed);
+        Ok(())
     }
-    groups
 }
 
 #[cfg(test)]
@@ -271,9 +281,10 @@ mod tests {
     }
 
     #[test]
-    fn only_jangbu_is_measured_for_each_variant_of_a_workload() {
-        let rows = chosen("compare --rows orders --skip spread");
-        assert_eq!(groups(Name::Jangbu, &rows).len(), 4);
-        assert_eq!(groups(Name::Tigerbeetle, &rows).len(), 2, "from Rust, and from Python");
+    fn each_workload_can_be_selected_alone() {
+        for row in ROWS {
+            let command = Command::parse_from(["compare", "--rows", row.name]);
+            assert_eq!(command.arguments.chosen().len(), 1, "{}", row.name);
+        }
     }
 }

@@ -1,11 +1,11 @@
 //! A small HTTP/1.1 client with a pool of connections, for load.
 //!
-//! Made to send many times what a server can answer, from one processor. It belongs to one thread.
+//! Made to send many times what a server can answer, from one processor.
 //!
 //! Invariants
 //! * A connection has one request at a time, and is used again only after a complete response.
 
-use std::{cell::RefCell, io};
+use std::{io, sync::Mutex};
 
 use jangbu_program::credentials::SharedTransport;
 use jangbu_transport::Io;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 pub struct Pool {
     address: String,
     transport: SharedTransport,
-    free: RefCell<Vec<Io>>,
+    free: Mutex<Vec<Io>>,
 }
 
 /// More than any response to these requests.
@@ -36,13 +36,13 @@ pub fn request_with(method: &str, path: &str, fields: &str, body: &str) -> Strin
 
 impl Pool {
     pub fn new(address: String, transport: SharedTransport) -> Pool {
-        Pool { address, transport, free: RefCell::default() }
+        Pool { address, transport, free: Mutex::default() }
     }
 
     /// Returns the status and the body of the response. The request must be safe to repeat: a free connection may have
     /// been closed meanwhile, and then it is sent again.
     pub async fn send(&self, request: &str) -> io::Result<(u16, Vec<u8>)> {
-        let free = self.free.borrow_mut().pop();
+        let free = self.free.lock().expect("the lock is not poisoned").pop();
         if let Some(connection) = free
             && let Ok(response) = self.exchange(connection, request).await
         {
@@ -67,7 +67,7 @@ impl Pool {
             }
         };
         if head.stays_open {
-            self.free.borrow_mut().push(connection);
+            self.free.lock().expect("the lock is not poisoned").push(connection);
         }
         Ok((head.status, received.split_off(head.bytes)))
     }

@@ -11,6 +11,7 @@
 //!
 //!     capacity          the searches for the capacity
 //!     nodes             a cluster that ends with the experiment;  confinement, network: its CPUs and its network
+//!     declaration       a ledger with named accounts
 //!     process           starts and ends the programs of other systems;  postgres: PostgreSQL's programs
 //!     http_pool         an HTTP/1.1 client that is cheap enough to overload a server from one CPU
 //!     usage             CPU time, memory, open files, bytes written and disk space
@@ -27,6 +28,7 @@
 mod capacity;
 mod compare;
 mod confinement;
+mod declaration;
 mod distance;
 mod drill;
 mod faults;

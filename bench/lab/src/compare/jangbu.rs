@@ -1,30 +1,36 @@
 //! Jangbu: a cluster of `jangbu dev`, with default settings.
 
-mod unbatched;
+mod workers;
 
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_cli::development::{dev, load::Ids};
-use jangbu_client::{Client, Consistency, RetryTimer};
+use jangbu_cli::development::dev;
+use jangbu_client::{Client, RetryTimer};
 use jangbu_cluster::{connection, local_cluster::LocalCluster};
 use jangbu_ledger::{
     Account, AccountFilter, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX, Item,
-    ItemAmount, Name, Portion, Selection, Source, Split, Step, StepStatus, Transfer, TransferFlags, TransferId,
+    ItemAmount, Name, Portion, Selection, Source, Split, Step, StepStatus, Transfer, TransferId,
 };
+use jangbu_proto::cluster::v1::DeclareLedger;
 
+use self::workers::{Worker, fund_wallets};
 use super::{
     system::{Caller, REPLICAS_COUNT, System, check_history},
-    workload::{ACCOUNTS_COUNT, Access, Freshness, HISTORY_TRANSFERS_COUNT, Payment, Request, Row, Work},
+    workload::{ACCOUNTS_COUNT, Access, HISTORY_TRANSFERS_COUNT, Payment, Request, Row},
 };
-use crate::nodes::{self, Nodes};
+use crate::{
+    declaration::declaration,
+    http_pool::Pool,
+    nodes::{self, Nodes},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// The ledger of the numeric accounts. The named accounts are in another ledger, which is declared.
 pub const LEDGER: u32 = 700;
 const CODE: u16 = 1;
-const STALENESS_MAX: Duration = Duration::from_secs(1);
 
 pub struct Jangbu {
     cluster: LocalCluster,
@@ -33,9 +39,8 @@ pub struct Jangbu {
 }
 
 impl Jangbu {
-    pub async fn start(directory: &Path) -> Result<Jangbu> {
-        // Without encryption, like the other systems.
-        let arguments = dev::StartArgs { plaintext: true, ..dev::StartArgs::three_in(directory) };
+    pub async fn start(directory: &Path, has_tls: bool) -> Result<Jangbu> {
+        let arguments = dev::StartArgs { plaintext: !has_tls, ..dev::StartArgs::three_in(directory) };
         let (cluster, nodes) = nodes::start(&arguments, TIMEOUT).await?;
         let cluster_id = dev::cluster_id(&cluster, TIMEOUT).await?;
         Ok(Jangbu { cluster, cluster_id, _nodes: nodes })
@@ -53,6 +58,27 @@ impl Jangbu {
     async fn leader_index(&self) -> Result<usize> {
         let leader = dev::leader(&self.cluster, TIMEOUT).await?.id;
         self.cluster.nodes.iter().position(|node| node.id == leader).context("the leader is an unknown node")
+    }
+
+    /// Returns the addresses of the HTTP API, beginning with the leader's.
+    async fn http_addresses(&self) -> Result<Vec<String>> {
+        let mut addresses = Vec::new();
+        for node in &self.cluster.nodes {
+            addresses.push(node.api.clone().context("a node has no HTTP API")?);
+        }
+        addresses.rotate_left(self.leader_index().await?);
+        Ok(addresses)
+    }
+
+    /// Returns workers that are spread over the nodes.
+    async fn workers(&self, count: usize) -> Result<Vec<Box<dyn Caller>>> {
+        let addresses = self.http_addresses().await?;
+        let mut workers: Vec<Box<dyn Caller>> = Vec::new();
+        for number in 0..count {
+            let pool = Pool::new(addresses[number % REPLICAS_COUNT].clone(), self.cluster.transport()?);
+            workers.push(Box::new(Worker::new(number, pool, &self.cluster_id)));
+        }
+        Ok(workers)
     }
 
     async fn kill(&self) -> Result<()> {
@@ -77,41 +103,33 @@ impl System for Jangbu {
 
     fn open_accounts(&self) -> BoxFuture<'_, Result<()>> {
         async move {
-            let client = self.client(0)?;
+            let leader = self.leader_index().await?;
+            let client = self.client(leader)?;
             let numbers: Vec<u64> = (0..ACCOUNTS_COUNT).collect();
             for numbers in numbers.chunks(EVENTS_MAX) {
                 let accounts: Vec<Account> = numbers.iter().map(|number| account(*number)).collect();
                 create_accounts(&client, &accounts).await?;
             }
-            Ok(())
+
+            let operator = self.cluster.operator(&self.cluster.nodes[leader], TIMEOUT)?;
+            operator.declare_ledger(DeclareLedger { declaration: Some(declaration()), correct: false }).await?;
+            fund_wallets(&client).await
         }
         .boxed()
     }
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
         async move {
+            if row.access == Access::Workers {
+                return self.workers(row.callers_count as usize).await;
+            }
             let leader = self.leader_index().await?;
-            let clients_count = match row.access {
-                Access::ClientPerNode => REPLICAS_COUNT,
-                Access::OneClient => 1,
-                Access::Unbatched => return unbatched::callers(row, &self.cluster.nodes).await,
-                Access::Python => bail!("Python callers run in their own process"),
-            };
             // The leader's first. All callers of a client share its connection, and it batches their calls.
-            let clients: Vec<Client> = (0..clients_count)
-                .map(|number| {
-                    let client = self.client(leader + number)?;
-                    Ok(match row.work {
-                        Work::History(Freshness::BoundedStaleness) => {
-                            client.with_consistency(Consistency::BoundedStaleness(STALENESS_MAX))
-                        }
-                        _ => client,
-                    })
-                })
-                .collect::<Result<_>>()?;
+            let clients: Vec<Client> =
+                (0..REPLICAS_COUNT).map(|number| self.client(leader + number)).collect::<Result<_>>()?;
             let caller = |number: usize| {
-                let client = clients[number % clients_count].clone();
-                Box::new(JangbuCaller { client, ids: row.ids, is_chain: row.is_chain }) as Box<dyn Caller>
+                let client = clients[number % REPLICAS_COUNT].clone();
+                Box::new(JangbuCaller { client }) as Box<dyn Caller>
             };
             Ok((0..row.callers_count as usize).map(caller).collect())
         }
@@ -120,20 +138,21 @@ impl System for Jangbu {
 
     fn python_addresses(&self) -> BoxFuture<'_, Result<String>> {
         async move {
-            let leader = self.leader_index().await?;
-            let mut addresses = Vec::new();
-            for node in &self.cluster.nodes {
-                let address = node.api.as_ref().context("a node has no HTTP API")?;
-                addresses.push(format!("http://{address}"));
-            }
-            addresses.rotate_left(leader);
+            let scheme = if self.cluster.credentials().are_none() { "http://" } else { "" };
+            let addresses = self.http_addresses().await?;
+            let addresses: Vec<String> = addresses.iter().map(|address| format!("{scheme}{address}")).collect();
             Ok(addresses.join(","))
         }
         .boxed()
     }
 
     fn python_environment(&self) -> Vec<(&'static str, String)> {
-        vec![("JANGBU_CLUSTER_ID", self.cluster_id.clone())]
+        let mut variables = vec![("JANGBU_CLUSTER_ID", self.cluster_id.clone())];
+        let files = self.cluster.credentials();
+        for (name, file) in [("JANGBU_CA", files.ca), ("JANGBU_CERT", files.cert), ("JANGBU_KEY", files.key)] {
+            variables.extend(file.map(|path| (name, path.display().to_string())));
+        }
+        variables
     }
 
     fn kill_leader(&mut self) -> Option<BoxFuture<'_, Result<()>>> {
@@ -181,14 +200,11 @@ fn item([price, splits @ ..]: &[Payment; 3]) -> Item {
 
 struct JangbuCaller {
     client: Client,
-    ids: Ids,
-    /// Whether an order is booked as a linked chain, instead of a transaction.
-    is_chain: bool,
 }
 
 impl JangbuCaller {
     fn next_id(&self) -> TransferId {
-        TransferId(self.ids.generate(|| self.client.next_id()))
+        TransferId(self.client.next_id())
     }
 
     fn transfers(&self, payments: &[Payment]) -> Vec<Transfer> {
@@ -199,7 +215,6 @@ impl JangbuCaller {
             amount: Amount(u128::from(payment.amount)),
             ledger: LEDGER,
             code: CODE,
-            flags: if payment.linked { TransferFlags::LINKED } else { TransferFlags::NONE },
             ..Transfer::default()
         };
         payments.iter().map(transfer).collect()
@@ -264,7 +279,6 @@ impl Caller for JangbuCaller {
         async move {
             match request {
                 Request::Pay(payments) => self.create(&self.transfers(payments)).await,
-                Request::Order(legs) if self.is_chain => self.create(&self.transfers(legs)).await,
                 Request::Order(legs) => self.pay_order(legs).await,
                 Request::Ride(legs) => self.ride(legs).await,
                 Request::Lookup(number) => {

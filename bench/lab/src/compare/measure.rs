@@ -10,7 +10,7 @@ use super::{
     driver::Load,
     python::PythonLoad,
     system::{REPLICAS_COUNT, System},
-    workload::{FAILOVER, Row},
+    workload::{FAILOVER, Requests, Row},
 };
 use crate::usage::Usage;
 
@@ -48,7 +48,7 @@ pub struct Outcome {
 impl Outcome {
     pub fn text(&self) -> String {
         let Outcome { row, system, per_second, latency, .. } = self;
-        format!("{system:<11} {row:<42} {per_second:>7.0}/s, {}", latency.text())
+        format!("{system:<11} {row:<30} {per_second:>7.0}/s, {}", latency.text())
     }
 }
 
@@ -63,7 +63,13 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
         let used = usage_during(system, load.began, times).await;
         (used, load.finish().await?)
     } else {
-        let load = Load::begin(system.callers(row).await?, row, seed, lasts);
+        let mut callers = system.callers(row).await?;
+        // A connection's first request is slow, and hundreds of them would outlast the warm-up.
+        let request = Requests::new(*row, seed).draw();
+        for caller in &mut callers {
+            caller.ask(&request).await?;
+        }
+        let load = Load::begin(callers, row, seed, lasts);
         let used = usage_during(system, load.began, times).await;
         (used, load.finish().await?)
     };

@@ -31,11 +31,11 @@ impl Name {
         format!("{self:?}").to_lowercase()
     }
 
-    /// Starts it in its own directory.
-    pub async fn start(self, directory: &Path) -> Result<Box<dyn System>> {
+    /// Starts the system in its own directory. TigerBeetle doesn't support TLS, and always runs without it.
+    pub async fn start(self, directory: &Path, has_tls: bool) -> Result<Box<dyn System>> {
         Ok(match self {
-            Name::Jangbu => Box::new(Jangbu::start(directory).await?),
-            Name::Postgres => Box::new(Postgres::start(directory).await?),
+            Name::Jangbu => Box::new(Jangbu::start(directory, has_tls).await?),
+            Name::Postgres => Box::new(Postgres::start(directory, has_tls).await?),
             Name::Tigerbeetle => Box::new(TigerBeetle::start(directory).await?),
         })
     }

@@ -6,6 +6,7 @@
 
 use std::{
     fs,
+    os::unix::fs::{MetadataExt as _, chown},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -16,30 +17,25 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_cli::development::{dev, load::Ids};
+use jangbu_cli::development::dev;
 use jangbu_cluster::{local_cluster::free_ports, process::ProcessHandle};
-use jangbu_program::output;
+use jangbu_program::issuer::{self, Files};
 use tokio_postgres::{Client, NoTls, Statement};
 
 use super::{
-    driver::Load,
     jangbu::one_found,
     system::{Caller, System, check_history},
-    workload::{ACCOUNTS_COUNT, Payment, Request, Row, Work},
+    workload::{ACCOUNTS_COUNT, Access, Payment, Request, Row, Work, account_name},
 };
 use crate::{postgres::Programs, process};
 
 const SCHEMA: &str = include_str!("postgres.sql");
 const DATABASE: &str = "postgres";
-/// More connections are slower on a small machine; additional callers share them.
+/// More connections are slower on a small machine; additional callers share them, unless they are workers.
 const CONNECTIONS_MAX: u32 = 64;
 /// Each order or ride locks the fee account until it commits. With more connections, PostgreSQL spends its CPU time on
 /// waking those that wait for this lock, and books fewer orders.
 const CONTENDED_CONNECTIONS_MAX: u32 = 4;
-/// With spread fees, the best number of connections depends on the disk and the CPUs, so each of these is tried.
-const TRIAL_CONNECTIONS: [u32; 5] = [4, 8, 16, 32, 64];
-/// A trial runs twice this long, and its first half is a warm-up.
-const TRIAL_MEASURED: Duration = Duration::from_millis(750);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Of all three replicas. Everything is synced; the other settings favour throughput.
@@ -51,7 +47,7 @@ shared_buffers = 1GB
 max_wal_size = 8GB
 checkpoint_timeout = 1h
 wal_compression = on
-max_connections = 200
+max_connections = 300
 wal_level = replica
 max_wal_senders = 10
 hot_standby = on
@@ -70,7 +66,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    pub async fn start(directory: &Path) -> Result<Postgres> {
+    pub async fn start(directory: &Path, has_tls: bool) -> Result<Postgres> {
         let mut postgres = Postgres {
             programs: Programs::find(directory)?,
             directory: directory.to_path_buf(),
@@ -80,6 +76,9 @@ impl Postgres {
         };
         postgres.programs.initialize(&postgres.data(0)).await?;
         postgres.configure(0, "synchronous_standby_names = 'ANY 1 (standby1, standby2)'\n")?;
+        if has_tls {
+            postgres.enable_tls()?;
+        }
         // The standbys don't exist yet, so the primary must not wait for them.
         postgres.spawn(0, &["-c", "synchronous_standby_names="])?;
         let client = postgres.until_it_serves(0).await?;
@@ -104,6 +103,20 @@ impl Postgres {
         let own = format!("port = {}\nunix_socket_directories = '{}'\n", self.ports[replica], self.directory.display());
         let known = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         fs::write(&path, format!("{known}\n{SETTINGS}{own}{more}")).with_context(|| path.display().to_string())
+    }
+
+    /// Gives the primary a certificate. The standbys then replicate over TLS too, as Jangbu's nodes do.
+    fn enable_tls(&self) -> Result<()> {
+        let certs = self.directory.join("certs");
+        issuer::for_local_cluster(&certs, "lab", std::iter::once((1, "127.0.0.1")))?;
+        let Files { certificate, key } = Files::node_to_clients(&certs, 1);
+        let owner = fs::metadata(self.data(0))?;
+        for (source, name) in [(certificate, "server.crt"), (key, "server.key")] {
+            let target = Path::new(&self.data(0)).join(name);
+            fs::copy(source, &target)?;
+            chown(&target, Some(owner.uid()), Some(owner.gid()))?;
+        }
+        self.configure(0, "ssl = on\n")
     }
 
     /// A standby is a copy of the primary that follows it.
@@ -133,9 +146,12 @@ impl Postgres {
         }
     }
 
+    fn connection_string(&self, replica: usize) -> String {
+        format!("host=127.0.0.1 port={} user=postgres dbname={DATABASE}", self.ports[replica])
+    }
+
     async fn connect(&self, replica: usize) -> Result<Client, tokio_postgres::Error> {
-        let target = format!("host=127.0.0.1 port={} user=postgres dbname={DATABASE}", self.ports[replica]);
-        let (client, connection) = tokio_postgres::connect(&target, NoTls).await?;
+        let (client, connection) = tokio_postgres::connect(&self.connection_string(replica), NoTls).await?;
         tokio::spawn(connection); // it ends with its client
         Ok(client)
     }
@@ -171,45 +187,28 @@ impl Postgres {
         Ok(())
     }
 
-    /// Returns the number of connections that the callers of a workload share.
-    async fn connections_count(&self, row: &Row) -> Result<u32> {
-        match row.work {
-            Work::Order | Work::Ride if row.fee_accounts_count == 1 => Ok(CONTENDED_CONNECTIONS_MAX),
-            Work::Order | Work::Ride => self.best_connections_count(row).await,
-            _ => Ok(row.callers_count.min(CONNECTIONS_MAX)),
-        }
-    }
-
-    /// Runs a short trial with each number of connections, and returns the number with the highest rate.
-    async fn best_connections_count(&self, row: &Row) -> Result<u32> {
-        let mut best_count = TRIAL_CONNECTIONS[0];
-        let mut best_rate = 0.0;
-        for count in TRIAL_CONNECTIONS {
-            let callers = self.connect_callers(row, count).await?;
-            let answers = Load::begin(callers, row, 0, 2 * TRIAL_MEASURED).finish().await?;
-            let from = answers.from + TRIAL_MEASURED;
-            let rate = answers.between(from, from + TRIAL_MEASURED).per_second();
-            if rate > best_rate {
-                best_count = count;
-                best_rate = rate;
-            }
-        }
-        output::note(format!("{}: PostgreSQL is fastest with {best_count} connections", row.name));
-        Ok(best_count)
-    }
-
-    async fn connect_callers(&self, row: &Row, connections_count: u32) -> Result<Vec<Box<dyn Caller>>> {
+    async fn connect_callers(&self, row: &Row) -> Result<Vec<Box<dyn Caller>>> {
         let mut connections = Vec::new();
-        for _ in 0..connections_count {
+        for _ in 0..connections_count(row) {
             let client = self.connect(0).await?;
             connections.push(Arc::new(Connection::prepare(client, row).await?));
         }
         let mut callers: Vec<Box<dyn Caller>> = Vec::new();
         for connection in connections.into_iter().cycle().take(row.callers_count as usize) {
             let number = self.next_caller.fetch_add(1, Ordering::Relaxed);
-            callers.push(Box::new(PostgresCaller { connection, ids: row.ids, next_id: number << 40 }));
+            let uses_names = row.access == Access::Workers;
+            callers.push(Box::new(PostgresCaller { connection, uses_names, next_id: number << 40 }));
         }
         Ok(callers)
+    }
+}
+
+/// Returns the number of connections that the callers of a workload use.
+fn connections_count(row: &Row) -> u32 {
+    match row.work {
+        _ if row.access == Access::Workers => row.callers_count,
+        Work::Order | Work::Ride => CONTENDED_CONNECTIONS_MAX,
+        _ => row.callers_count.min(CONNECTIONS_MAX),
     }
 }
 
@@ -232,14 +231,14 @@ impl System for Postgres {
     }
 
     fn can(&self, row: &Row) -> bool {
-        !row.is_python()
+        row.access != Access::Python
     }
 
     fn open_accounts(&self) -> BoxFuture<'_, Result<()>> {
         async move {
             let client = self.until_it_serves(0).await?;
             let last = ACCOUNTS_COUNT as i64 - 1;
-            let open = "insert into accounts (id) select generate_series(0, $1::bigint)";
+            let open = "insert into accounts (id, name) select n, 'wallet:' || n from generate_series(0, $1::bigint) n";
             client.execute(open, &[&last]).await?;
             client.batch_execute("vacuum analyze accounts").await?;
             Ok(())
@@ -258,11 +257,11 @@ impl System for Postgres {
     }
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
-        async move {
-            let connections_count = self.connections_count(row).await?;
-            self.connect_callers(row, connections_count).await
-        }
-        .boxed()
+        self.connect_callers(row).boxed()
+    }
+
+    fn python_addresses(&self) -> BoxFuture<'_, Result<String>> {
+        std::future::ready(Ok(self.connection_string(0))).boxed()
     }
 }
 
@@ -275,12 +274,14 @@ struct Connection {
 impl Connection {
     async fn prepare(client: Client, row: &Row) -> Result<Connection> {
         let texts: &[&str] = match row.work {
+            Work::Order if row.access == Access::Workers => &["select pay_named_order($1, $2, $3)"],
+            Work::Lookup if row.access == Access::Workers => &["select * from accounts where name = $1"],
             Work::Pay { per_request: 1 } => &["select pay($1, $2, $3, $4)"],
             Work::Pay { .. } => &["select pay_many($1, $2, $3, $4)"],
             Work::Order => &["select pay_order($1, $2, $3, $4)"],
             Work::Ride => &["select hold_ride($1, $2, $3, $4)", "select capture_ride($1, $2, $3, $4)"],
             Work::Lookup => &["select * from accounts where id = $1"],
-            Work::History(_) => &["(select * from transfers where debit_id = $1 order by id desc limit 10) \
+            Work::History => &["(select * from transfers where debit_id = $1 order by id desc limit 10) \
                 union all (select * from transfers where credit_id = $1 order by id desc limit 10) \
                 order by id desc limit 10"],
         };
@@ -294,7 +295,8 @@ impl Connection {
 
 struct PostgresCaller {
     connection: Arc<Connection>,
-    ids: Ids,
+    /// Whether the caller refers to accounts by name.
+    uses_names: bool,
     next_id: i64,
 }
 
@@ -310,8 +312,7 @@ impl PostgresCaller {
     fn ids(&mut self, count: usize) -> Vec<i64> {
         let first = self.next_id;
         self.next_id += count as i64;
-        // Random ids are cut to the 64 bits of the schema's `bigint`.
-        (first..self.next_id).map(|id| self.ids.generate(|| id as u128) as i64).collect()
+        (first..self.next_id).collect()
     }
 
     fn columns(&mut self, payments: &[Payment]) -> Columns {
@@ -349,10 +350,23 @@ impl PostgresCaller {
         all_done(row.get(0), ids.len())
     }
 
+    async fn named_order(&mut self, legs: &[Payment; 3]) -> Result<()> {
+        let first_id = self.ids(legs.len())[0];
+        let names = [legs[0].debit, legs[0].credit, legs[1].credit, legs[2].credit].map(account_name);
+        let amounts = legs.map(|leg| i64::from(leg.amount));
+        let Connection { client, statements } = &*self.connection;
+        let row = client.query_one(&statements[0], &[&first_id, &names.as_slice(), &amounts.as_slice()]).await?;
+        all_done(row.get(0), legs.len())
+    }
+
     /// Runs the workload's query for an account, and returns the number of rows.
     async fn read(&self, number: u64) -> Result<usize> {
         let Connection { client, statements } = &*self.connection;
-        let rows = client.query(&statements[0], &[&(number as i64)]).await?;
+        let rows = if self.uses_names {
+            client.query(&statements[0], &[&account_name(number)]).await?
+        } else {
+            client.query(&statements[0], &[&(number as i64)]).await?
+        };
         Ok(rows.len())
     }
 }
@@ -363,6 +377,7 @@ impl Caller for PostgresCaller {
             match request {
                 Request::Pay(payments) if payments.len() == 1 => self.one(&payments[0]).await.map(drop),
                 Request::Pay(payments) => self.many(payments).await,
+                Request::Order(legs) if self.uses_names => self.named_order(legs).await,
                 Request::Order(legs) => self.many(legs).await,
                 Request::Ride(legs) => self.ride(legs).await,
                 Request::Lookup(number) => one_found(self.read(*number).await?, *number),

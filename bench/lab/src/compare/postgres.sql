@@ -3,6 +3,7 @@
 
 create table accounts (
     id              bigint primary key,
+    name            text not null unique,
     debits_posted   bigint not null default 0,
     credits_posted  bigint not null default 0,
     debits_pending  bigint not null default 0,
@@ -58,6 +59,29 @@ begin
         where id = credits[1];
     update accounts set credits_posted = credits_posted + amounts[2] where id = credits[2];
     update accounts set credits_posted = credits_posted + amounts[3] where id = credits[3];
+    return created;
+end $$;
+
+-- Books an order by the names of its buyer, seller, courier and fee account. Each update also finds its account's id, so
+-- names cost no extra lookup. The legs have consecutive ids, and an id that was already used rolls the order back.
+create function pay_named_order(first_id bigint, names text[], amounts bigint[]) returns bigint language plpgsql as $$
+declare
+    buyer bigint;
+    seller bigint;
+    courier bigint;
+    fees bigint;
+    created bigint;
+begin
+    update accounts set debits_posted = debits_posted + amounts[1] where name = names[1] returning id into buyer;
+    update accounts set credits_posted = credits_posted + amounts[1], debits_posted = debits_posted + amounts[2] + amounts[3]
+        where name = names[2] returning id into seller;
+    update accounts set credits_posted = credits_posted + amounts[2] where name = names[3] returning id into courier;
+    update accounts set credits_posted = credits_posted + amounts[3] where name = names[4] returning id into fees;
+    insert into transfers (id, debit_id, credit_id, amount) values
+        (first_id, buyer, seller, amounts[1]),
+        (first_id + 1, seller, courier, amounts[2]),
+        (first_id + 2, seller, fees, amounts[3]);
+    get diagnostics created = row_count;
     return created;
 end $$;
 

@@ -10,7 +10,10 @@ use serde::Serialize;
 
 use super::{
     measure::{Failover, Outcome},
-    workload::{CHAINS, HISTORIES, ORDERS, PYTHON_ORDERS, PYTHON_RIDES, RIDES, ROWS, Row},
+    workload::{
+        Access, BALANCES_48, BALANCES_200, HISTORIES, ORDERS, ORDERS_48, ORDERS_200, PYTHON_ORDERS, PYTHON_RIDES,
+        RIDES, ROWS, Row, Work,
+    },
 };
 use crate::results::{Spread, machine, short};
 
@@ -30,17 +33,20 @@ struct Target {
 enum Baseline {
     /// The same workload on another system.
     System(&'static str),
-    /// Jangbu's own orders as linked chains.
-    Chains,
+    /// PostgreSQL's highest rate for the same work, with any number of workers. A connection pooler could approach it.
+    BestOfPostgres,
 }
 
-const TARGETS: [Target; 7] = [
+const TARGETS: [Target; 10] = [
+    Target { row: ORDERS_48, baseline: Baseline::BestOfPostgres, ratio_min: 3.0 },
+    Target { row: ORDERS_200, baseline: Baseline::BestOfPostgres, ratio_min: 3.0 },
+    Target { row: BALANCES_48, baseline: Baseline::BestOfPostgres, ratio_min: 1.3 },
+    Target { row: BALANCES_200, baseline: Baseline::BestOfPostgres, ratio_min: 1.3 },
     Target { row: ORDERS, baseline: Baseline::System(POSTGRES), ratio_min: 5.0 },
-    Target { row: ORDERS, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.0 },
-    Target { row: RIDES, baseline: Baseline::System(TIGERBEETLE), ratio_min: 1.7 },
-    Target { row: PYTHON_ORDERS, baseline: Baseline::System(TIGERBEETLE), ratio_min: 1.5 },
-    Target { row: PYTHON_RIDES, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.0 },
-    Target { row: ORDERS, baseline: Baseline::Chains, ratio_min: 0.75 },
+    Target { row: ORDERS, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.5 },
+    Target { row: RIDES, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.5 },
+    Target { row: PYTHON_ORDERS, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.5 },
+    Target { row: PYTHON_RIDES, baseline: Baseline::System(TIGERBEETLE), ratio_min: 2.5 },
     Target { row: HISTORIES, baseline: Baseline::System(POSTGRES), ratio_min: 1.1 },
 ];
 
@@ -62,7 +68,7 @@ pub struct Report {
     pub failovers: Vec<Failover>,
 }
 
-/// A round of another system that ended early. What was measured before the failure counts.
+/// A failure of another system in one round. The round's other results count.
 #[derive(Debug, Serialize)]
 pub struct FailedRound {
     pub system: String,
@@ -97,6 +103,12 @@ impl Report {
 
     fn rate(&self, row: &str, system: &str) -> Option<Spread> {
         self.spread(row, system, |outcome| outcome.per_second)
+    }
+
+    fn best_rate_of_postgres(&self, work: Work) -> Option<Spread> {
+        let rows = ROWS.iter().filter(|row| row.access == Access::Workers && row.work == work);
+        let rates = rows.filter_map(|row| self.rate(row.name, POSTGRES));
+        rates.max_by(|one, other| one.median.total_cmp(&other.median))
     }
 
     /// The rate of Jangbu relative to the best other system.
@@ -146,7 +158,7 @@ impl Report {
         for Target { row, baseline, ratio_min } in TARGETS {
             let (against, base) = match baseline {
                 Baseline::System(system) => (system, self.rate(row.name, system)),
-                Baseline::Chains => ("linked chains", self.rate(CHAINS.name, OURS)),
+                Baseline::BestOfPostgres => ("the best of postgres", self.best_rate_of_postgres(row.work)),
             };
             let Some((ours, base)) = self.rate(row.name, OURS).zip(base) else { continue };
             let ratio = ours.median / base.median;
@@ -208,7 +220,7 @@ mod tests {
 
     use super::*;
 
-    const ONE_CALLER: &str = "transfers, 1 caller";
+    const ONE_WORKER: &str = "orders, 1 worker";
 
     fn report(rates: &[(&'static str, &'static str, f64)]) -> Report {
         let mut report = Report::new(1, 1);
@@ -227,28 +239,33 @@ mod tests {
     #[test]
     fn a_ratio_is_to_the_best_of_the_others() {
         let report = report(&[
-            (ONE_CALLER, "jangbu", 3_000.0),
-            (ONE_CALLER, "postgres", 1_000.0),
-            (ONE_CALLER, "tigerbeetle", 1_500.0),
+            (ONE_WORKER, "jangbu", 3_000.0),
+            (ONE_WORKER, "postgres", 1_000.0),
+            (ONE_WORKER, "tigerbeetle", 1_500.0),
             ("transfers, 16 callers", "jangbu", 5.0),
         ]);
-        assert_eq!(report.ratio(ONE_CALLER), Some(2.0));
+        assert_eq!(report.ratio(ONE_WORKER), Some(2.0));
         assert_eq!(report.ratio("transfers, 16 callers"), None, "no other system was measured");
     }
 
     #[test]
     fn a_failed_round_is_reported_and_not_counted_as_zero() {
-        let mut report = report(&[(ONE_CALLER, "postgres", 5.0), (ONE_CALLER, "postgres", 5.0)]);
+        let mut report = report(&[(ONE_WORKER, "postgres", 5.0), (ONE_WORKER, "postgres", 5.0)]);
         report.failed_rounds.push(FailedRound { system: "postgres".into(), round: 1, cause: "no answer".into() });
         assert!(report.text().contains("Failed: postgres, round 1: no answer"));
-        assert!(report.text().contains("| transfers, 1 caller | - | 5 (5–5) | - | - |"));
+        assert!(report.text().contains("| orders, 1 worker | - | 5 (5–5) | - | - |"));
     }
 
     #[test]
     fn a_target_has_a_verdict_only_if_its_baseline_was_measured() {
-        let report = report(&[(ORDERS.name, OURS, 700.0), (CHAINS.name, OURS, 1_000.0)]);
+        let report = report(&[
+            (ORDERS.name, OURS, 700.0),
+            (ORDERS_200.name, OURS, 2_000.0),
+            (ORDERS_200.name, POSTGRES, 500.0),
+            (ORDERS_48.name, POSTGRES, 1_000.0),
+        ]);
         let table = report.targets_table();
-        assert!(table.contains("against linked chains | 0.70 × | 0.75 × | **missed** |"), "{table}");
+        assert!(table.contains("200 workers, against the best of postgres | 2.00 × | 3 × | **missed** |"), "{table}");
         assert!(!table.contains(TIGERBEETLE), "{table}");
     }
 }

@@ -33,7 +33,7 @@ pub trait System: Send + Sync {
 
     /// Returns the replicas' addresses for the system's Python library, separated by commas.
     fn python_addresses(&self) -> BoxFuture<'_, Result<String>> {
-        std::future::ready(Err(anyhow!("{} has no official Python library", self.name()))).boxed()
+        std::future::ready(Err(anyhow!("{} has no Python client", self.name()))).boxed()
     }
 
     /// Returns the environment variables that the system's Python library needs.

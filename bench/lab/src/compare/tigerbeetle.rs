@@ -1,6 +1,7 @@
 //! TigerBeetle: three replicas of the program on the PATH, which must be no older than its client crate.
 //!
-//! All callers share one client, which batches their calls: with several, it is slower.
+//! Each worker has its own client. Other callers share one client, which batches their calls, and is faster than
+//! several clients. Accounts are always numeric, because TigerBeetle has no names.
 
 use std::{
     env, fs,
@@ -12,9 +13,8 @@ use std::{
 use ::tigerbeetle::{Account, Client, CreateAccountStatus, CreateTransferStatus, Transfer, TransferFlags, id};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_cli::development::{dev, load::Ids};
+use jangbu_cli::development::dev;
 use jangbu_cluster::{local_cluster::free_ports, process::ProcessHandle};
-use jangbu_program::output;
 use tokio::{
     process::Command,
     time::{sleep, timeout},
@@ -30,14 +30,16 @@ use crate::process;
 /// Its client retries for ever.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// A cluster keeps this many client sessions. A further client evicts the one that has been idle the longest, so no
+/// client is kept from one workload to the next.
+const CLIENTS_MAX: u32 = 64;
+
 pub struct TigerBeetle {
     program: PathBuf,
     directory: PathBuf,
     addresses: String,
-    client: Arc<Client>,
     /// `None` while killed.
     processes: [Option<ProcessHandle>; 3],
-    has_python_client: bool,
 }
 
 pub fn program() -> Option<PathBuf> {
@@ -63,13 +65,7 @@ impl TigerBeetle {
             let output = command.current_dir(directory).kill_on_drop(true).output().await?;
             ensure!(output.status.success(), "tigerbeetle format: {}", String::from_utf8_lossy(&output.stderr).trim());
         }
-        let client = Arc::new(Client::new(1, &addresses)?);
-        let directory = directory.to_owned();
-        let has_python_client = has_python_client().await;
-        if !has_python_client {
-            output::note("python3 can't import `tigerbeetle`, so TigerBeetle's Python rows are skipped");
-        }
-        let mut system = Self { program, directory, addresses, client, processes: [None; 3], has_python_client };
+        let mut system = Self { program, directory: directory.to_owned(), addresses, processes: [None; 3] };
         system.start_replicas().await?;
         Ok(system)
     }
@@ -90,6 +86,10 @@ impl TigerBeetle {
             sleep(Duration::from_millis(20)).await;
         }
         Ok(())
+    }
+
+    fn client(&self) -> Result<Arc<Client>> {
+        Ok(Arc::new(Client::new(1, &self.addresses)?))
     }
 
     fn log(&self, replica: usize) -> PathBuf {
@@ -114,11 +114,6 @@ impl TigerBeetle {
     }
 }
 
-async fn has_python_client() -> bool {
-    let import = Command::new("python3").args(["-c", "from tigerbeetle import ClientAsync"]).output().await;
-    import.is_ok_and(|import| import.status.success())
-}
-
 fn file(replica: usize) -> String {
     format!("replica-{replica}.tigerbeetle")
 }
@@ -138,12 +133,11 @@ impl System for TigerBeetle {
         process::running_pids(&self.processes)
     }
 
-    /// Unbatched lookups and histories are compared only with PostgreSQL.
+    /// Histories are compared only with PostgreSQL.
     fn can(&self, row: &Row) -> bool {
         match row.access {
-            Access::Python => self.has_python_client,
-            Access::Unbatched => false,
-            Access::ClientPerNode | Access::OneClient => !matches!(row.work, Work::History(_)),
+            Access::Shared | Access::Python => row.work != Work::History,
+            Access::Workers | Access::PythonWorkers => row.callers_count <= CLIENTS_MAX,
         }
     }
 
@@ -151,8 +145,9 @@ impl System for TigerBeetle {
         async move {
             let account = |number| Account { id: account_id(number).0, ledger: LEDGER, code: 1, ..Account::default() };
             let new: Vec<_> = (0..ACCOUNTS_COUNT).map(account).collect();
+            let client = self.client()?;
             for accounts in new.chunks(LARGEST as usize) {
-                for result in timeout(TIMEOUT, self.client.create_accounts(accounts)).await?? {
+                for result in timeout(TIMEOUT, client.create_accounts(accounts)).await?? {
                     ensure!(result.status == CreateAccountStatus::Created, "an account was refused: {}", result.status);
                 }
             }
@@ -162,8 +157,13 @@ impl System for TigerBeetle {
     }
 
     fn callers<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<Vec<Box<dyn Caller>>>> {
-        let caller = |_| Box::new(BeetleCaller { client: self.client.clone(), ids: row.ids }) as Box<dyn Caller>;
-        std::future::ready(Ok((0..row.callers_count).map(caller).collect())).boxed()
+        async move {
+            let clients_count = if row.access == Access::Workers { row.callers_count } else { 1 };
+            let clients: Vec<Arc<Client>> = (0..clients_count).map(|_| self.client()).collect::<Result<_>>()?;
+            let caller = |client| Box::new(BeetleCaller { client }) as Box<dyn Caller>;
+            Ok(clients.into_iter().cycle().take(row.callers_count as usize).map(caller).collect())
+        }
+        .boxed()
     }
 
     fn python_addresses(&self) -> BoxFuture<'_, Result<String>> {
@@ -175,9 +175,9 @@ impl System for TigerBeetle {
     }
 }
 
-fn transfers(payments: &[Payment], flags: TransferFlags, ids: Ids) -> Vec<Transfer> {
+fn transfers(payments: &[Payment], flags: TransferFlags) -> Vec<Transfer> {
     let transfer = |payment: &Payment| Transfer {
-        id: ids.generate(id),
+        id: id(),
         debit_account_id: account_id(payment.debit).0,
         credit_account_id: account_id(payment.credit).0,
         amount: payment.amount.into(),
@@ -191,14 +191,13 @@ fn transfers(payments: &[Payment], flags: TransferFlags, ids: Ids) -> Vec<Transf
 
 struct BeetleCaller {
     client: Arc<Client>,
-    ids: Ids,
 }
 
 impl BeetleCaller {
     async fn send(&self, request: &Request) -> Result<()> {
         match request {
-            Request::Pay(payments) => self.create(&transfers(payments, TransferFlags::empty(), self.ids)).await,
-            Request::Order(legs) => self.create(&transfers(legs, TransferFlags::empty(), self.ids)).await,
+            Request::Pay(payments) => self.create(&transfers(payments, TransferFlags::empty())).await,
+            Request::Order(legs) => self.create(&transfers(legs, TransferFlags::empty())).await,
             Request::Ride(legs) => self.ride(legs).await,
             Request::Lookup(number) => {
                 one_found(self.client.lookup_accounts(&[account_id(*number).0]).await?.len(), *number)
@@ -210,10 +209,10 @@ impl BeetleCaller {
     /// Books a pending transfer, and then a linked chain of its post and the two splits.
     async fn ride(&self, legs: &[Payment; 3]) -> Result<()> {
         let fare = Payment { linked: false, ..legs[0] };
-        let hold = transfers(&[fare], TransferFlags::Pending, self.ids);
+        let hold = transfers(&[fare], TransferFlags::Pending);
         self.create(&hold).await?;
 
-        let mut capture = transfers(legs, TransferFlags::empty(), self.ids);
+        let mut capture = transfers(legs, TransferFlags::empty());
         capture[0].pending_id = hold[0].id;
         capture[0].flags = TransferFlags::PostPendingTransfer | TransferFlags::Linked;
         self.create(&capture).await

@@ -1,6 +1,5 @@
 //! The workloads of the comparison, and their requests: pure, and the same for every system.
 
-use jangbu_cli::development::load::Ids;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 /// The number of accounts. They fit into the memory of any system.
@@ -29,22 +28,19 @@ pub struct Row {
     /// The number of accounts that receive the fees of orders and rides.
     pub fee_accounts_count: u64,
     pub access: Access,
-    pub ids: Ids,
-    /// Whether Jangbu books an order as a linked chain of transfers, instead of a transaction.
-    pub is_chain: bool,
 }
 
-/// How callers reach Jangbu. For the other systems, only Python makes a difference.
+/// How callers reach a system.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Access {
-    /// Three programs with the client library, each of which prefers another node.
-    ClientPerNode,
-    /// The tasks of one program share one client, which prefers the leader.
-    OneClient,
-    /// Without the library: each lookup is a gRPC call, on one connection per node.
-    Unbatched,
+    /// The callers share clients or connections. Jangbu has one client for each node, which batches their calls.
+    Shared,
+    /// Each caller has its own connection, so no client can batch. Accounts have names, except in TigerBeetle.
+    Workers,
     /// The tasks of one Python process share one client of the system's own library, which prefers the leader.
     Python,
+    /// Like `Workers`, but each caller is a Python process with a synchronous client. The system uses TLS if it can.
+    PythonWorkers,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -57,26 +53,17 @@ pub enum Work {
     Ride,
     /// One account per request.
     Lookup,
-    /// The newest transfers of one account. Only Jangbu uses the freshness: PostgreSQL reads at its primary.
-    History(Freshness),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Freshness {
-    Linearizable,
-    BoundedStaleness,
+    /// The newest transfers of one account.
+    History,
 }
 
 const fn row(name: &'static str, callers_count: u32, work: Work) -> Row {
-    Row {
-        name,
-        callers_count,
-        work,
-        fee_accounts_count: 1,
-        access: Access::ClientPerNode,
-        ids: Ids::Time,
-        is_chain: false,
-    }
+    Row { name, callers_count, work, fee_accounts_count: 1, access: Access::Shared }
+}
+
+/// Workers spread their fees, because a single fee account would make PostgreSQL's workers wait for its lock.
+const fn workers(name: &'static str, callers_count: u32, work: Work) -> Row {
+    Row { name, callers_count, work, fee_accounts_count: SPREAD_FEE_ACCOUNTS_COUNT, access: Access::Workers }
 }
 
 const fn pay(name: &'static str, callers_count: u32, per_request: u32) -> Row {
@@ -84,34 +71,34 @@ const fn pay(name: &'static str, callers_count: u32, per_request: u32) -> Row {
 }
 
 // The workloads that have targets.
+pub const ORDERS_48: Row = workers("orders, 48 workers", 48, Work::Order);
+pub const ORDERS_200: Row = workers("orders, 200 workers", 200, Work::Order);
+pub const BALANCES_48: Row = workers("balances, 48 workers", 48, Work::Lookup);
+pub const BALANCES_200: Row = workers("balances, 200 workers", 200, Work::Lookup);
 pub const ORDERS: Row = row("orders, 100 callers", 100, Work::Order);
 pub const RIDES: Row = row("rides, 100 callers", 100, Work::Ride);
-pub const CHAINS: Row = Row { name: "orders, 100 callers, as a chain", is_chain: true, ..ORDERS };
 pub const PYTHON_ORDERS: Row = row("orders from Python, 64 callers", 64, Work::Order).by(Access::Python);
 pub const PYTHON_RIDES: Row = row("rides from Python, 64 callers", 64, Work::Ride).by(Access::Python);
-pub const HISTORIES: Row = row("histories, 16 callers", 16, Work::History(Freshness::Linearizable));
+pub const HISTORIES: Row = row("histories, 16 callers", 16, Work::History);
 
-/// All workloads, in the order of the report. Random ids are last, because they remain in the indexes.
+/// All workloads, in the order of the report.
 pub const ROWS: &[Row] = &[
+    workers("orders, 1 worker", 1, Work::Order),
+    workers("orders, 8 workers", 8, Work::Order),
+    ORDERS_48,
+    ORDERS_200,
+    workers("balances, 1 worker", 1, Work::Lookup),
+    workers("balances, 8 workers", 8, Work::Lookup),
+    BALANCES_48,
+    BALANCES_200,
+    workers("checkouts, 8 Python workers", 8, Work::Order).by(Access::PythonWorkers),
     ORDERS,
     RIDES,
-    CHAINS,
-    row("orders, 100 callers, one client", 100, Work::Order).by(Access::OneClient),
-    row("rides, 100 callers, one client", 100, Work::Ride).by(Access::OneClient),
-    Row { name: "orders, 100 callers, spread fees", fee_accounts_count: SPREAD_FEE_ACCOUNTS_COUNT, ..ORDERS },
+    pay("transfers, 8,189 in a request", 4, LARGEST),
     PYTHON_ORDERS,
     PYTHON_RIDES,
-    pay("transfers, 1 caller", 1, 1),
-    pay("transfers, 100 callers", 100, 1),
-    pay("transfers, 100 callers, one client", 100, 1).by(Access::OneClient),
-    pay("transfers, 8,189 in a request", 4, LARGEST),
     row("lookups, 1,000 callers", 1_000, Work::Lookup),
-    row("lookups, 1,000 callers, one client", 1_000, Work::Lookup).by(Access::OneClient),
-    row("lookups, 1,000 callers, unbatched", 1_000, Work::Lookup).by(Access::Unbatched),
     HISTORIES,
-    row("histories, 16 callers, stale", 16, Work::History(Freshness::BoundedStaleness)),
-    pay("transfers, 100 callers, random ids", 100, 1).with_random_ids(),
-    pay("transfers, 8,189 in a request, random ids", 4, LARGEST).with_random_ids(),
 ];
 
 /// The workload under which the leader is killed.
@@ -121,6 +108,11 @@ pub const FAILOVER: Row = pay("failover", 16, 1);
 pub fn preload_requests() -> impl Iterator<Item = Request> {
     let mut requests = Requests::new(PRELOAD, 0);
     std::iter::repeat_with(move || requests.draw()).take(PRELOAD_REQUESTS_COUNT)
+}
+
+/// Returns the name by which workers refer to an account. `postgres.rs` and `compare.py` form the same names.
+pub fn account_name(number: u64) -> String {
+    format!("wallet:{number}")
 }
 
 /// One transfer of a request; accounts by their numbers.
@@ -161,7 +153,7 @@ impl Requests {
             Work::Order => Request::Order(self.order()),
             Work::Ride => Request::Ride(self.order()),
             Work::Lookup => Request::Lookup(self.account()),
-            Work::History(_) => Request::History(self.account()),
+            Work::History => Request::History(self.account()),
         }
     }
 
@@ -198,34 +190,23 @@ impl Row {
         Row { access, ..self }
     }
 
-    const fn with_random_ids(self) -> Row {
-        Row { ids: Ids::Random, ..self }
-    }
-
-    /// Returns whether two rows differ at most in how Jangbu is reached, books an order, or reads a history.
-    pub fn has_requests_of(&self, other: &Row) -> bool {
-        let are_histories = matches!(self.work, Work::History(_)) && matches!(other.work, Work::History(_));
-        let is_same_work = self.work == other.work || are_histories;
-        is_same_work
-            && self.callers_count == other.callers_count
-            && self.fee_accounts_count == other.fee_accounts_count
-            && self.is_python() == other.is_python()
-            && self.ids == other.ids
-    }
-
     pub fn is_python(&self) -> bool {
-        self.access == Access::Python
+        matches!(self.access, Access::Python | Access::PythonWorkers)
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.access == Access::PythonWorkers
     }
 
     pub fn is_read(&self) -> bool {
-        matches!(self.work, Work::Lookup | Work::History(_))
+        matches!(self.work, Work::Lookup | Work::History)
     }
 
     /// Returns the number of operations in a request. An operation is a transfer, an order, a ride or a read.
     pub fn per_request(&self) -> u32 {
         match self.work {
             Work::Pay { per_request } => per_request,
-            Work::Order | Work::Ride | Work::Lookup | Work::History(_) => 1,
+            Work::Order | Work::Ride | Work::Lookup | Work::History => 1,
         }
     }
 }
@@ -254,11 +235,6 @@ mod tests {
             }
         }
         assert!(counts.iter().all(|count: &u32| *count >= HISTORY_TRANSFERS_COUNT));
-    }
-
-    #[test]
-    fn rows_with_other_ids_are_measured_separately() {
-        assert!(!ORDERS.has_requests_of(&ORDERS.with_random_ids()));
     }
 
     #[test]

@@ -5,19 +5,16 @@
 use std::time::{Duration, Instant};
 
 use jangbu_client::{AccountId, Amount, Client, Item, ItemAmount, Name, Source, named};
-use jangbu_proto::{
-    chart::PAYMENT_KIND,
-    cluster::v1::{DeclareLedger, DeclareLedgerRequest},
-    jangbu::v1::{AccountKind, AccountType, Declaration, TransferKind},
-};
+use jangbu_proto::cluster::v1::{DeclareLedger, DeclareLedgerRequest};
 use jangbu_tests::{Cluster, DEADLINE, LEDGER, Settings, Sizes, library_client};
 use tokio::task::JoinSet;
 
 use super::Metric;
-use crate::results::Spread;
+use crate::{
+    declaration::{LEDGER_NAME, PAYMENT_CODE, declaration},
+    results::Spread,
+};
 
-const LEDGER_NAME: &str = "eur";
-const PAYMENT_CODE: u16 = 1;
 const AMOUNT: u128 = 100;
 
 /// The callers share one client, as the tasks of a service do. Each has a wallet that exists.
@@ -54,27 +51,6 @@ pub async fn measure() -> Vec<Metric> {
         metrics.push((latency_name, Spread::of(latencies_ms).expect("each caller has paid").median));
     }
     metrics
-}
-
-fn declaration() -> Declaration {
-    let bank =
-        AccountKind { name: "bank".into(), code: 1, r#type: AccountType::Asset.into(), ..AccountKind::default() };
-    let wallet = AccountKind {
-        name: "wallet".into(),
-        code: 2,
-        r#type: AccountType::Liability.into(),
-        key: "text".into(),
-        ..AccountKind::default()
-    };
-    Declaration {
-        name: LEDGER_NAME.into(),
-        number: LEDGER,
-        currency: "EUR".into(),
-        accounts: vec![bank, wallet],
-        transfers: vec![TransferKind { name: PAYMENT_KIND.into(), code: PAYMENT_CODE.into(), label: String::new() }],
-        revision: 1,
-        ..Declaration::default()
-    }
 }
 
 /// Runs one load, and returns the latency of each payment in milliseconds.
