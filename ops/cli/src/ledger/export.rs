@@ -23,7 +23,9 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
+        mpsc::{self, Receiver, SyncSender},
     },
+    thread,
     time::Instant,
 };
 
@@ -36,7 +38,7 @@ use jangbu_formats::export::{
     postings::PostingRow,
     table::{Format, Written},
 };
-use jangbu_ledger::{Account, AccountId, Digest, EventNumber};
+use jangbu_ledger::{Account, AccountId, Digest, EventNumber, JournalEvent};
 use jangbu_program::{
     charts::name_of,
     clock,
@@ -280,6 +282,28 @@ fn unreadable(error: StoreError) -> Failure {
     Failure::general(error.to_string())
 }
 
+/// The most pieces of events that wait for the thread that writes the postings. They take 24 MiB and fill one Parquet
+/// row group, so the other tables can advance while that thread encodes a group.
+const QUEUED_PIECES_MAX: usize = 8;
+
+/// Writes the postings of all events, which arrive in pieces and in order, beginning with the first event.
+fn write_postings(
+    format: Format,
+    directory: &Path,
+    names: &Arc<Names>,
+    pieces: Receiver<Vec<JournalEvent>>,
+) -> Result<Written, Failure> {
+    let mut postings = format.create::<PostingRow>(directory, names)?;
+    for (number, event) in (0u64..).zip(pieces.into_iter().flatten()) {
+        if event.kind.records_transfer() {
+            for posting in PostingRow::of(number, &event.transfer) {
+                postings.push(&posting)?;
+            }
+        }
+    }
+    postings.finish()
+}
+
 /// Writes the tables, and sums them up.
 struct Copying<'a> {
     contents: &'a ExportReader,
@@ -321,21 +345,42 @@ impl Copying<'_> {
         }
     }
 
-    /// Writes each event as a transfer with its postings, or as an expiry, and adds it to the digest and the sums.
+    /// Writes the transfers, the expiries and the postings. The postings have their own thread, because they have twice
+    /// as many rows as the transfers.
     fn events(&mut self, format: Format, directory: &Path, names: &Arc<Names>) -> Result<[Written; 3], Failure> {
+        let (sender, receiver) = mpsc::sync_channel(QUEUED_PIECES_MAX);
+        thread::scope(|scope| {
+            let postings_thread = scope.spawn(move || write_postings(format, directory, names, receiver));
+            let other_tables = self.transfers_and_expiries(format, directory, names, sender);
+            // This result is checked first, because a failure of that thread also makes the other tables fail.
+            let postings = postings_thread.join().expect("writing the postings doesn't panic")?;
+            let [transfers, expiries] = other_tables?;
+            Ok([transfers, expiries, postings])
+        })
+    }
+
+    /// Writes each event as a transfer or an expiry, adds it to the digest and the sums, and sends it to `postings`.
+    fn transfers_and_expiries(
+        &mut self,
+        format: Format,
+        directory: &Path,
+        names: &Arc<Names>,
+        postings: SyncSender<Vec<JournalEvent>>,
+    ) -> Result<[Written; 2], Failure> {
         let authors = self.contents.authors().map_err(unreadable)?;
         self.digest.journal = self.digest.journal.wrapping_add(authors.digest());
 
         let mut transfers = format.create::<TransferRow>(directory, names)?;
         let mut expiries = format.create::<Expiry>(directory, names)?;
-        let mut postings = format.create::<PostingRow>(directory, names)?;
         let bar = progress::bar("events", self.contents.events_count());
         let mut next = 0;
         loop {
             let events = self.contents.events(EventNumber(next)).map_err(unreadable)?;
             if events.is_empty() {
                 bar.finish_and_clear();
-                return Ok([transfers.finish()?, expiries.finish()?, postings.finish()?]);
+                // The postings can finish while these two tables do.
+                drop(postings);
+                return Ok([transfers.finish()?, expiries.finish()?]);
             }
             for event in &events {
                 self.digest.add_event(EventNumber(next), event);
@@ -343,9 +388,6 @@ impl Copying<'_> {
                     self.tally.transfer(&event.transfer);
                     let author = authors.get(event.author);
                     transfers.push(&TransferRow { transfer: event.transfer.clone(), author })?;
-                    for posting in PostingRow::of(next, &event.transfer) {
-                        postings.push(&posting)?;
-                    }
                 } else {
                     let expiry = Expiry { pending_id: event.transfer.id, timestamp: event.timestamp };
                     self.tally.expiry(&expiry);
@@ -354,6 +396,7 @@ impl Copying<'_> {
                 next += 1;
             }
             bar.inc(events.len() as u64);
+            postings.send(events).map_err(|_| Failure::general("failed to write the postings"))?;
             self.check_interruption()?;
         }
     }
