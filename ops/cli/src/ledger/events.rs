@@ -3,7 +3,10 @@
 //! Invariants
 //! * A reader that continues from the printed cursor misses nothing, and sees nothing twice.
 
+use std::io;
+
 use clap::Args;
+use futures_util::StreamExt as _;
 use jangbu_client::{ChangeEvent, Client};
 use jangbu_cluster::connection::{self, GlobalOptions};
 use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, TransferFlags, TransferId};
@@ -141,18 +144,20 @@ impl Arguments {
 }
 
 /// Passes all events up to now to `each_page`, in order. Stops at the first error.
+///
+/// The next page is read while `each_page` runs, so that the node and this process work at the same time.
 pub async fn read_all(
     client: &Client,
     mut each_page: impl FnMut(&[ChangeEvent]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut reader = client.follow(ChangeEventsFilter::after(Cursor::START));
-    loop {
-        let page = reader.next_page().await.map_err(connection::failure)?;
-        each_page(&page.events)?;
-        if !page.has_more {
-            return Ok(());
-        }
+    let pages = client.change_event_pages(ChangeEventsFilter::after(Cursor::START));
+    let mut reading = tokio::spawn(pages.into_future());
+    while let (Some(page), later_pages) = reading.await.map_err(io::Error::other)? {
+        let page = page.map_err(connection::failure)?;
+        reading = tokio::spawn(later_pages.into_future());
+        each_page(&page.value.events)?;
     }
+    Ok(())
 }
 
 fn print(format: Output, event: &ChangeEvent, notation: &Notation) -> Result<(), Failure> {
