@@ -257,6 +257,7 @@ package_typescript() {
     (
         cd "$work/app"
         echo '{"type": "module", "private": true}' >package.json
+        # These old versions check that the type definitions work with TypeScript 5, as the README says.
         npm install --silent --no-audit --prefer-offline "$work"/jangbu-*.tgz typescript@5.9.3 @types/node@20.19.25
         npx tsc --noEmit --allowJs --checkJs --strict --noImplicitAny false --skipLibCheck false \
             --module nodenext --target es2022 --types node ./*.js wallet.ts

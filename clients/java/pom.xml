@@ -20,7 +20,7 @@
   </properties>
   <build>
     <plugins>
-      <!-- The default of Maven 3.8 is older than maven.compiler.release. -->
+      <!-- The default of Maven 3.8 is older than maven.compiler.release. Debian 12 packages this version. -->
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.10.1</version>

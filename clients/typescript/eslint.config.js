@@ -1,5 +1,6 @@
 import js from "@eslint/js";
 import { defineConfig } from "eslint/config";
+// package.json stays at TypeScript 6.0, the newest version that typescript-eslint supports.
 import typescript from "typescript-eslint";
 
 export default defineConfig({

@@ -54,6 +54,7 @@ use_test_tools() {
 use_cluster_tools() {
     need ip:iproute2 nft:nftables pgrep:procps cc:build-essential openssl curl python3
     use_tools kube-apiserver:kubernetes-server kubelet:kubernetes-node kubectl:kubernetes-client etcd coredns
+    # These are the versions in Debian 12.
     unpack_packages "containerd=1.6.20*" "runc=1.1.5*" "containernetworking-plugins=1.1.1*"
     export CNI_PLUGINS=$tools/containerd/usr/lib/cni
 }
