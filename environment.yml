@@ -9,7 +9,7 @@ dependencies:
   # Lint and documentation.
   - cargo-deny=0.19.0
   - mdbook=0.5.2
-  - shellcheck=0.9.0
+  - shellcheck=0.11.0
   - vale=3.13.1
 
   # The libraries, and the independent check of the transparency log.
@@ -17,7 +17,7 @@ dependencies:
   - nodejs=26.10.0 # for the release check, and for machines with an older Node.js
 
   # The publisher and migrations.
-  - postgresql=15.18
+  - postgresql=15.18 # as in Debian 12; a newer server would accept SQL that this version rejects
 
   # Deployment.
   - coredns=1.8.4
