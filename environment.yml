@@ -17,7 +17,7 @@ dependencies:
   - nodejs=26.10.0 # for the release check, and for machines with an older Node.js
 
   # The publisher and migrations.
-  - postgresql=15.18 # as in Debian 12; a newer server would accept SQL that this version rejects
+  - postgresql=18.6
 
   # Deployment.
   - coredns=1.8.4
