@@ -151,6 +151,10 @@ pub fn printable(text: &str) -> String {
 /// An apostrophe is put before each `=`, `+`, `-`, `@` or apostrophe that could begin a cell: at the start, or after a
 /// comma or a semicolon (a spreadsheet splits at the separator of its locale), with only spaces and quotes between.
 pub fn csv_cell(text: &str) -> String {
+    // Most cells are ids, amounts and names, which need no escaping.
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b':' | b'.')) {
+        return text.to_owned();
+    }
     let mut cell = String::with_capacity(text.len());
     let mut at_start = true;
     for character in text.chars() {
