@@ -31,6 +31,9 @@ impl AppliedIndex {
 
     /// Waits until `index` is applied here. Returns false if `deadline` passes or the node stops first.
     pub async fn reached(&self, index: u64, deadline: Instant) -> bool {
+        if self.get() >= index {
+            return true;
+        }
         let mut receiver = self.0.clone();
         let reached = receiver.wait_for(|applied| *applied >= index);
         matches!(timeout_at(deadline, reached).await, Ok(Ok(_)))

@@ -11,7 +11,7 @@
 //! event's index.
 //!
 //! An outcome lists at most one item, of up to 81 bytes, for each leg that its step has just booked. An entry books at
-//! most [`EVENTS_MAX`] legs, so the items of all its replies take less than 1 MiB.
+//! most four times [`EVENTS_MAX`] legs, so the items of all its replies take less than 3 MiB.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jangbu_ledger::{STEPS_MAX, StepOutcome};
@@ -42,6 +42,9 @@ pub struct Exception {
 }
 
 const EXCEPTION_BYTES: usize = 16;
+
+/// The room that is reserved for an outcome, which suffices for a step with one item.
+const OUTCOME_BYTES_USUAL: usize = 64;
 
 /// Returns the result of a created event: event `index` of `events_count`, in a request whose last event happened at
 /// `timestamp`.
@@ -86,7 +89,7 @@ impl RepliesBuilder {
     /// Adds the reply to a request of steps: its time, and the outcome of each step, in order.
     pub fn push_steps(&mut self, timestamp: u64, outcomes: &[StepOutcome]) {
         assert!((1..=STEPS_MAX).contains(&outcomes.len()), "a request has 1 to {STEPS_MAX} steps");
-        let mut encoded = Vec::new();
+        let mut encoded = Vec::with_capacity(outcomes.len() * OUTCOME_BYTES_USUAL);
         for outcome in outcomes {
             outcome.encode(&mut encoded);
         }

@@ -15,11 +15,15 @@ use jangbu_ledger::{InvalidStep, Step};
 use super::Packed;
 use crate::Malformed;
 
+/// The room that is reserved for a step, which suffices for one item with two splits.
+const STEP_BYTES_USUAL: usize = 200;
+
 impl Packed {
     /// Packs the steps of a request. Fails, naming the field, unless they are a valid request.
     pub(crate) fn of_steps(steps: &[Step]) -> Result<Packed, Malformed> {
         Step::validate_request(steps)?;
-        let mut bytes = vec![steps.len() as u8];
+        let mut bytes = Vec::with_capacity(steps.len() * STEP_BYTES_USUAL);
+        bytes.push(steps.len() as u8);
         for step in steps {
             step.encode(&mut bytes);
         }

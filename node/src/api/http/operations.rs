@@ -43,6 +43,9 @@ use crate::{
 const DOCUMENT: &str = include_str!("openapi.json");
 const PAGE: &str = include_str!("index.html");
 
+/// The size of a new response buffer, which has room for one account or step.
+const RESPONSE_BYTES_USUAL: usize = 1_000;
+
 /// A request that is authorized, with its body.
 pub struct Call {
     pub endpoint: Endpoint,
@@ -58,19 +61,21 @@ pub struct Call {
 type Answer = Result<Response<Bytes>, CallError>;
 
 /// Runs the operation of a call's endpoint, and encodes the response. May block on a quorum or on the disk.
+///
+/// Each operation's future is boxed, so that a call doesn't carry and copy the state of the largest operation.
 pub async fn answer(service: &LedgerService, call: Call) -> Answer {
     let Call { endpoint, context, id, path, parameters, body } = call;
     match endpoint {
         Endpoint::CreateAccount => {
             parameters.end()?;
             let request = json::read_account(&body, id)?;
-            let created = service.create(&context, request).await?;
+            let created = Box::pin(service.create(&context, request)).await?;
             Ok(created_one(id, &created, None))
         }
         Endpoint::CreateTransfer => {
             parameters.end()?;
             let request = json::read_transfer(&body, id)?;
-            let CreatedTransfer { created, amount } = service.create_transfer(&context, request).await?;
+            let CreatedTransfer { created, amount } = Box::pin(service.create_transfer(&context, request)).await?;
             Ok(created_one(id, &created, amount))
         }
         Endpoint::CreateAccounts | Endpoint::CreateTransfers => {
@@ -81,9 +86,8 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
             };
             // The body is freed before the call waits, because it is larger than what admission counts.
             drop(body);
-            create_many(service, &context, request).await
+            Box::pin(create_many(service, &context, request)).await
         }
-        // These futures are boxed, so that other calls don't carry their state.
         Endpoint::CreateStep(step) => {
             parameters.end()?;
             Box::pin(transactions::create_step(service, &context, step, path, body)).await
@@ -101,23 +105,23 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
             parameters.end()?;
             Box::pin(ledgers::open_named_account(service, &context, path, &body)).await
         }
-        Endpoint::GetAccount => get_account(service, &context, parameters, id).await,
-        Endpoint::GetTransfer => get_transfer(service, &context, parameters, id).await,
+        Endpoint::GetAccount => Box::pin(get_account(service, &context, parameters, id)).await,
+        Endpoint::GetTransfer => Box::pin(get_transfer(service, &context, parameters, id)).await,
         Endpoint::LookupAccounts => {
             let (consistency, ids) = decode_lookup(parameters, body, AccountId)?;
-            let (at, accounts) = service.lookup_accounts(&context, consistency, ids).await?;
+            let (at, accounts) = Box::pin(service.lookup_accounts(&context, consistency, ids)).await?;
             let accounts = service.namer(&context.caller, &[]).account_views(&accounts);
             Ok(ok(&Accounts { accounts, next: None, read_at: at.into() }))
         }
         Endpoint::LookupTransfers => {
             let (consistency, ids) = decode_lookup(parameters, body, TransferId)?;
-            let (at, transfers) = service.lookup_transfers(&context, consistency, ids).await?;
+            let (at, transfers) = Box::pin(service.lookup_transfers(&context, consistency, ids)).await?;
             let transfers = service.namer(&context.caller, &[]).transfer_views(&transfers);
             Ok(ok(&Transfers { transfers, next: None, read_at: at.into() }))
         }
         Endpoint::LookupRefusals => {
             let (consistency, ids) = decode_lookup(parameters, body, TransferId)?;
-            let (at, refusals) = service.lookup_refusals(&context, consistency, ids).await?;
+            let (at, refusals) = Box::pin(service.lookup_refusals(&context, consistency, ids)).await?;
             let mut namer = service.namer(&context.caller, &[]);
             let views = refusals.iter().map(|refusal| RefusalView {
                 transfer: namer.transfer_view(&refusal.transfer),
@@ -125,12 +129,12 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
             });
             Ok(ok(&Transfers { transfers: views.collect(), next: None, read_at: at.into() }))
         }
-        Endpoint::GetStatement => get_statement(service, &context, parameters, id).await,
-        Endpoint::GetAccountBalances => get_balances(service, &context, parameters, id).await,
-        Endpoint::GetBalanceAt => get_balance_at(service, &context, parameters, id).await,
-        Endpoint::QueryAccounts => query_accounts(service, &context, parameters).await,
-        Endpoint::QueryTransfers => query_transfers(service, &context, parameters).await,
-        Endpoint::GetChangeEvents => get_change_events(service, context, parameters).await,
+        Endpoint::GetStatement => Box::pin(get_statement(service, &context, parameters, id)).await,
+        Endpoint::GetAccountBalances => Box::pin(get_balances(service, &context, parameters, id)).await,
+        Endpoint::GetBalanceAt => Box::pin(get_balance_at(service, &context, parameters, id)).await,
+        Endpoint::QueryAccounts => Box::pin(query_accounts(service, &context, parameters)).await,
+        Endpoint::QueryTransfers => Box::pin(query_transfers(service, &context, parameters)).await,
+        Endpoint::GetChangeEvents => Box::pin(get_change_events(service, context, parameters)).await,
         Endpoint::Document => {
             parameters.end()?;
             Ok(response(StatusCode::OK, "application/json", DOCUMENT))
@@ -168,7 +172,9 @@ fn response(status: StatusCode, content_type: &'static str, body: impl Into<Byte
 }
 
 fn json_response(status: StatusCode, body: &impl Serialize) -> Response<Bytes> {
-    response(status, "application/json", serde_json::to_vec(body).expect("it is plain data"))
+    let mut json = Vec::with_capacity(RESPONSE_BYTES_USUAL);
+    serde_json::to_writer(&mut json, body).expect("it is plain data");
+    response(status, "application/json", json)
 }
 
 fn ok(body: &impl Serialize) -> Response<Bytes> {

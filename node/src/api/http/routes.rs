@@ -1,5 +1,7 @@
 //! Finds the route of an HTTP request in the table of operations (`node/src/auth/operations.rs`).
 
+use std::sync::LazyLock;
+
 use jangbu_proto::identity::Roles;
 
 use crate::auth::operations::{Endpoint, OPERATIONS, Operation, Route};
@@ -20,6 +22,20 @@ pub fn all() -> impl Iterator<Item = (&'static Operation, &'static Route)> {
     let operations = OPERATIONS.iter().chain([&DOCUMENTATION]);
     operations.flat_map(|operation| operation.routes.iter().map(move |route| (operation, route)))
 }
+
+/// A route with the segments of its path.
+struct Template {
+    operation: &'static Operation,
+    route: &'static Route,
+    segments: Vec<&'static str>,
+}
+
+static TEMPLATES: LazyLock<Vec<Template>> = LazyLock::new(|| {
+    all().map(|(operation, route)| Template { operation, route, segments: route.path.split('/').collect() }).collect()
+});
+
+/// The number of segments at which a path is no longer split. It exceeds that of any route.
+const SEGMENTS_MAX: usize = 16;
 
 /// What the method and path of a request lead to.
 #[derive(Debug)]
@@ -53,8 +69,10 @@ pub enum NoRoute {
 pub fn find<'a>(method: &str, path: &'a str) -> Result<Matched<'a>, NoRoute> {
     let method = if method == "HEAD" { "GET" } else { method };
     let mut allowed = Vec::new();
-    for (operation, route) in all() {
-        let Some(placeholders) = match_path(route.path, path) else { continue };
+    let mut parts = Vec::with_capacity(SEGMENTS_MAX);
+    parts.extend(path.splitn(SEGMENTS_MAX, '/'));
+    for Template { operation, route, segments } in TEMPLATES.iter() {
+        let Some(placeholders) = match_path(segments, &parts) else { continue };
         if route.method == method {
             return Ok(Matched { operation, endpoint: route.endpoint, placeholders });
         }
@@ -69,11 +87,12 @@ pub fn find<'a>(method: &str, path: &'a str) -> Result<Matched<'a>, NoRoute> {
 
 /// Compares a path with a route's template, segment by segment, and returns `None` if they differ. No placeholder
 /// matches an empty segment, and `{id}` doesn't match the segment `lookup`.
-fn match_path<'a>(template: &str, path: &'a str) -> Option<Placeholders<'a>> {
-    let mut parts = path.split('/');
+fn match_path<'a>(template: &[&str], parts: &[&'a str]) -> Option<Placeholders<'a>> {
+    if template.len() != parts.len() {
+        return None;
+    }
     let mut placeholders = Placeholders::default();
-    for expected in template.split('/') {
-        let part = parts.next()?;
+    for (&expected, &part) in template.iter().zip(parts) {
         let placeholder = match expected {
             "{id}" if part != "lookup" => &mut placeholders.id,
             "{ledger}" => &mut placeholders.ledger,
@@ -88,7 +107,7 @@ fn match_path<'a>(template: &str, path: &'a str) -> Option<Placeholders<'a>> {
         }
         *placeholder = Some(part);
     }
-    if parts.next().is_some() { None } else { Some(placeholders) }
+    Some(placeholders)
 }
 
 #[cfg(test)]
