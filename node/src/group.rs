@@ -11,6 +11,7 @@ pub mod backup_lag;
 pub mod declarations;
 pub mod disk_space;
 pub mod expiry;
+pub mod inbox;
 pub mod known_leader;
 pub mod log_readers;
 pub mod log_time_ahead;

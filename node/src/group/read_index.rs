@@ -30,7 +30,6 @@ mod read_confirmer;
 
 use std::{
     collections::BTreeSet,
-    iter,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -48,6 +47,7 @@ use crate::{
     error::CallError,
     group::{
         applied_index::AppliedIndex,
+        inbox::{self, Announce},
         known_leader::{self, Leadership, Route},
         membership::answered_since,
     },
@@ -76,7 +76,7 @@ const STALENESS_UNKNOWN: u64 = u64::MAX;
 
 pub struct Reader {
     client: Arc<ReadIndexClient>,
-    rounds: mpsc::UnboundedSender<Waiter>,
+    rounds: inbox::Sender<Waiter>,
     applied: AppliedIndex,
     leadership: watch::Receiver<Leadership>,
     /// The newest round whose index is applied here.
@@ -134,7 +134,7 @@ impl Reader {
         let tasks = &process.background;
         let timings = peers.common.timings.clone();
         let freshness_interval = timings.freshness_interval;
-        let (rounds, waiters) = mpsc::unbounded_channel();
+        let (rounds, waiters) = inbox::channel();
         let client = Arc::new(ReadIndexClient {
             raft,
             log,
@@ -174,11 +174,11 @@ impl Reader {
             Consistency::Linearizable if self.staleness().is_some_and(|staleness| staleness > self.cut_off_after) => {
                 return Err(self.unconfirmed());
             }
-            Consistency::Linearizable => self.catch_up(deadline).await?,
+            Consistency::Linearizable => self.catch_up(deadline, Announce::AfterReadyTasks).await?,
             Consistency::BoundedStaleness(max) => {
                 // A round is cheap; but a bounded read doesn't wait long for one that no leader answers.
                 if self.staleness().is_none_or(|staleness| staleness > max) {
-                    let _ = self.catch_up(deadline.min(Instant::now() + max)).await;
+                    let _ = self.catch_up(deadline.min(Instant::now() + max), Announce::AfterReadyTasks).await;
                 }
                 check_staleness(self.staleness(), max)?;
             }
@@ -189,7 +189,7 @@ impl Reader {
     /// Waits until this replica has applied everything that was committed before this call. Unlike a read, it doesn't
     /// count against `reads_max`, so a busy node still passes a readiness check. Blocks on a quorum.
     pub async fn check(&self, deadline: Instant) -> Result<(), CallError> {
-        self.catch_up(deadline).await
+        self.catch_up(deadline, Announce::Immediately).await
     }
 
     /// Returns the log position and the staleness of the state that a read saw. Fails if the read has a staleness
@@ -238,12 +238,12 @@ impl Reader {
         {
             return Ok(id);
         }
-        Ok(self.round(deadline).await?.read_log_id)
+        Ok(self.round(deadline, Announce::Immediately).await?.read_log_id)
     }
 
     /// Waits until everything committed before this call is applied here. Blocks on a quorum.
-    async fn catch_up(&self, deadline: Instant) -> Result<(), CallError> {
-        let confirmed = self.round(deadline).await?;
+    async fn catch_up(&self, deadline: Instant, announce: Announce) -> Result<(), CallError> {
+        let confirmed = self.round(deadline, announce).await?;
         if !self.applied.reached(confirmed.read_log_id.index, deadline).await {
             return Err(CallError::unavailable(reason::STALE, "this replica hasn't caught up yet; use another node"));
         }
@@ -254,9 +254,9 @@ impl Reader {
         Ok(())
     }
 
-    async fn round(&self, deadline: Instant) -> Result<Confirmed, CallError> {
+    async fn round(&self, deadline: Instant, announce: Announce) -> Result<Confirmed, CallError> {
         let (answer, confirmed) = oneshot::channel();
-        self.rounds.send(Waiter { deadline, answer }).map_err(|_| crate::error::shutting_down())?;
+        self.rounds.send(Waiter { deadline, answer }, announce)?;
         match timeout_at(deadline, confirmed).await {
             Ok(Ok(confirmed)) => Ok(confirmed),
             _ => Err(self.unconfirmed()),
@@ -290,7 +290,7 @@ impl Reader {
             if self.staleness().is_none_or(|staleness| staleness >= every) && self.leadership.borrow().leader.is_some()
             {
                 // A replica that applies slowly needs time for this round before the next one.
-                let _ = self.catch_up(Instant::now() + every * 20).await;
+                let _ = self.check(Instant::now() + every * 20).await;
             }
         }
     }
@@ -333,7 +333,7 @@ fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), Cal
 /// while another is in flight. At most [`ROUNDS_MAX`] run at once.
 async fn run_rounds(
     client: Arc<ReadIndexClient>,
-    mut waiters: mpsc::UnboundedReceiver<Waiter>,
+    mut waiters: inbox::Receiver<Waiter>,
     tasks: Tasks,
     concurrency: Arc<ConcurrencyLimit>,
 ) {
@@ -351,12 +351,10 @@ async fn run_rounds(
                     concurrency.note_quorum();
                 }
             }
-            Some(waiter) = waiters.recv() => {
-                waiting.push(waiter);
-                waiting.extend(iter::from_fn(|| waiters.try_recv().ok()));
-            }
+            () = waiters.announced() => {}
             () = sleep_until(due.unwrap_or(started_at)), if due.is_some() => {}
         }
+        waiting.extend(waiters.drain());
 
         let gather = if in_flight > 0 { GATHER } else { Duration::ZERO };
         let may_start = in_flight < ROUNDS_MAX && !waiting.is_empty();

@@ -10,12 +10,12 @@
 //! or transfer in a request. A transaction step counts as one event for each transfer that it is expected to book, and
 //! `ENTRY_RECORDS_MAX` bounds the worst case. An entry is *in flight* from when it is sent until that attempt ends.
 //!
-//! **Batching.** If no entry is in flight, the queued submissions are sent immediately, or after a short wait that lets
-//! the previous entry's callers send their next requests (`linger.rs`). If an entry is in flight, submissions
-//! accumulate until that entry completes, the next entry is full, or the oldest submission has waited long enough. That
-//! wait is about half of the extra latency that load currently adds to an entry (`entry_latency.rs`), up to a
-//! configured maximum. A submission forwarded by a distant node was already batched on that node, so it doesn't wait
-//! again.
+//! **Batching.** Calls that are received together reach the queues together (`inbox.rs`). If no entry is in flight, the
+//! queued submissions are sent immediately, or after a short wait that lets the previous entry's callers send their
+//! next requests (`linger.rs`). If an entry is in flight, submissions accumulate until that entry completes, the next
+//! entry is full, or the oldest submission has waited long enough. That wait is about half of the extra latency that
+//! load currently adds to an entry (`entry_latency.rs`), up to a configured maximum. A submission forwarded by a
+//! distant node was already batched on that node, so it doesn't wait again.
 //!
 //! **Retries.** Some failures, such as a refused connection or a refusal by a deposed leader, prove that an entry never
 //! reached any log. The entry's submissions then return to the front of their queues, and are retried until their
@@ -63,7 +63,6 @@ use jangbu_proto::{
 use jangbu_raft_store::LogStats;
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    task::yield_now,
     time::{Instant, sleep, sleep_until},
 };
 use tokio_util::task::TaskTracker;
@@ -78,7 +77,10 @@ use super::{
 };
 use crate::{
     error::{CallError, shutting_down},
-    group::known_leader::{Leadership, Route},
+    group::{
+        inbox::{self, Announce},
+        known_leader::{Leadership, Route},
+    },
     limits::{
         concurrency::ConcurrencyLimit,
         write_capacity::{QueueSlot, WriteCapacity},
@@ -102,10 +104,6 @@ const ENTRY_RECORDS_MAX: usize = 4 * EVENTS_MAX;
 /// capacity.
 const SWEEP_EVERY: Duration = Duration::from_millis(50);
 
-/// How many times at most the batcher yields to other tasks, so that requests which have just arrived can join the next
-/// entry.
-const YIELDS_MAX: usize = 8;
-
 /// The wait after which a submission is late. It is the time of a few entries, so that a burst keeps its order.
 const LATE: Duration = Duration::from_millis(100);
 
@@ -128,7 +126,7 @@ const AWAITED_PER_RECORD: Duration = Duration::from_millis(1);
 /// Accepts requests, from clients and from nodes that forward them. Cheap to clone.
 #[derive(Clone)]
 pub struct Batcher {
-    inbox: mpsc::UnboundedSender<Submission>,
+    inbox: inbox::Sender<Submission>,
     leadership: watch::Receiver<Leadership>,
 }
 
@@ -142,7 +140,7 @@ impl Batcher {
     ) -> Self {
         let Process { config, write_capacity, metrics, background, .. } = process;
         // Unbounded, because admission bounds what can be in it.
-        let (inbox, submissions) = mpsc::unbounded_channel();
+        let (inbox, submissions) = inbox::channel();
         let (finished_sender, finished) = mpsc::unbounded_channel();
         let batch_loop = BatchLoop {
             queues: Default::default(),
@@ -195,8 +193,9 @@ impl Batcher {
         let (reply, answer) = oneshot::channel();
         let caller = WaitingCaller(ticket.clone());
         let trace = WriteTrace::begin(trace);
+        let announce = if permit.is_forwarded { Announce::Immediately } else { Announce::AfterReadyTasks };
         let submission = Submission { requests, size, arrived: Instant::now(), deadline, ticket, reply, trace, permit };
-        self.inbox.send(submission).map_err(|_| shutting_down())?;
+        self.inbox.send(submission, announce)?;
         tokio::select! {
             biased;
             answer = answer => match answer {
@@ -408,6 +407,8 @@ struct Attempt {
     is_answered: bool,
     /// The submissions to retry because they were provably not proposed, in their original order.
     returned: Vec<Submission>,
+    /// When the outcome arrived, which is before any caller got its response.
+    ended_at: Instant,
 }
 
 /// The batcher's task, which owns the queues and decides when an entry is sent.
@@ -457,7 +458,7 @@ impl BatchLoop {
     /// Sends the entries that are due, and waits for the next event or timer, until the node stops.
     async fn run(
         mut self,
-        mut submissions: mpsc::UnboundedReceiver<Submission>,
+        mut submissions: inbox::Receiver<Submission>,
         mut finished: mpsc::UnboundedReceiver<Finished>,
     ) {
         loop {
@@ -468,27 +469,20 @@ impl BatchLoop {
                     Ok(()) => self.begin_epoch(),
                     Err(_) => return,
                 },
-                Some(finished) = finished.recv() => self.finish(finished),
-                Some(submission) = submissions.recv() => {
-                    self.enqueue(submission);
-                    self.enqueue_concurrent(&mut submissions).await;
+                Some(finished) = finished.recv() => {
+                    self.enqueue_arrived(&mut submissions);
+                    self.finish(finished);
                 }
+                () = submissions.announced() => {}
                 () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
             }
+            self.enqueue_arrived(&mut submissions);
         }
     }
 
-    /// Enqueues requests that arrive at the same time: their calls were received, and their tasks have yet to run.
-    async fn enqueue_concurrent(&mut self, submissions: &mut mpsc::UnboundedReceiver<Submission>) {
-        for _ in 0..YIELDS_MAX {
-            yield_now().await;
-            let arrived_count = submissions.len();
-            while let Ok(submission) = submissions.try_recv() {
-                self.enqueue(submission);
-            }
-            if arrived_count == 0 || self.is_full() {
-                return;
-            }
+    fn enqueue_arrived(&mut self, submissions: &mut inbox::Receiver<Submission>) {
+        for submission in submissions.drain() {
+            self.enqueue(submission);
         }
     }
 
@@ -513,7 +507,7 @@ impl BatchLoop {
     /// Records the end of an entry, and puts the submissions to retry back at the front of their queues. An entry that
     /// was sent to an earlier leader says nothing about the current leader's latency or silence.
     fn finish(&mut self, finished: Finished) {
-        let Attempt { is_answered, returned } = finished.attempt;
+        let Attempt { is_answered, returned, ended_at } = finished.attempt;
         if finished.epoch == self.epoch {
             self.in_flight -= 1;
             let now = Instant::now();
@@ -528,7 +522,10 @@ impl BatchLoop {
                 self.paused_until = Some(now + RETRY_PAUSE);
             } else if self.in_flight == 0 {
                 let until = now + (self.entry_latency.beyond_base() + RETURN_TIME).min(self.linger_max);
-                self.linger.answered(finished.requests_count, self.waiting.requests, until);
+                // Later submissions may come from this entry's callers, which must not be counted twice.
+                let earlier = self.queues.iter().flatten().filter(|submission| submission.arrived < ended_at);
+                let earlier_count = earlier.map(|submission| submission.size.requests).sum();
+                self.linger.answered(finished.requests_count, earlier_count, until);
             }
         }
 
@@ -793,12 +790,13 @@ async fn send_and_answer(
         builder.push_by(&request.author, request.operation, &request.packed);
     }
     let outcome = dispatcher.send(route, builder, &observer, deadline).await;
+    let ended_at = Instant::now();
     observer.ended(&outcome, entry.iter_mut().map(|submission| &mut submission.trace));
 
     match outcome {
         ProposalOutcome::Applied(replies) => {
             answer_each(entry, replies);
-            Attempt { is_answered: true, returned: Vec::new() }
+            Attempt { is_answered: true, returned: Vec::new(), ended_at }
         }
         ProposalOutcome::NotProposed => {
             let forwarded = entry.extract_if(.., |submission| submission.permit.is_forwarded);
@@ -806,15 +804,15 @@ async fn send_and_answer(
             for submission in &entry {
                 submission.ticket.give_back();
             }
-            Attempt { is_answered: false, returned: entry }
+            Attempt { is_answered: false, returned: entry, ended_at }
         }
         ProposalOutcome::Refused(error) => {
             answer_all(entry, &error);
-            Attempt { is_answered: true, returned: Vec::new() }
+            Attempt { is_answered: true, returned: Vec::new(), ended_at }
         }
         ProposalOutcome::Unknown => {
             answer_all(entry, &CallError::outcome_unknown());
-            Attempt { is_answered: false, returned: Vec::new() }
+            Attempt { is_answered: false, returned: Vec::new(), ended_at }
         }
     }
 }
