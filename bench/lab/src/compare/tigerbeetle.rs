@@ -34,6 +34,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// client is kept from one workload to the next.
 const CLIENTS_MAX: u32 = 64;
 
+/// The option that lets a replica accept `CLIENTS_MAX` connections. By default, it resets all but the first 32.
+const ALL_CLIENTS_OPTION: &str = "--limit-pipeline-requests=56";
+
 pub struct TigerBeetle {
     program: PathBuf,
     directory: PathBuf,
@@ -75,7 +78,7 @@ impl TigerBeetle {
         let addresses = format!("--addresses={}", self.addresses);
         for replica in 0..3 {
             let log = self.log(replica);
-            let arguments = ["start", &addresses, &file(replica)];
+            let arguments = ["start", "--experimental", ALL_CLIENTS_OPTION, &addresses, &file(replica)];
             self.processes[replica] = Some(process::start(&self.program, &arguments, &self.directory, &log, None)?);
         }
         let began = std::time::Instant::now();
