@@ -24,6 +24,7 @@ BUNDLED = {
         ),
     ],
     "aws-lc-sys": [("AWS-LC, with its third-party code", "see its text", ["aws-lc/LICENSE"])],
+    "libmimalloc-sys": [("mimalloc, by Microsoft Research", "MIT", ["mimalloc/LICENSE"])],
     "lz4-sys": [("LZ4, and xxHash in it and in RocksDB", "BSD-2-Clause", ["liblz4/lib/LICENSE"])],
 }
 APACHE = Path("LICENSE")
