@@ -14,7 +14,7 @@
 #     --example    only on request: the example with names, from five libraries, curl and the command line, which must
 #                  be retries of each other. It needs a new cluster, so put it first, and Rust's example pay.
 #     --generated  only on request: PHP and Ruby clients, generated from the OpenAPI document, call every route
-#     --benchmark  only on request: the libraries' rates for docs/benchmarks.md; 8 minutes, on a quiet machine.
+#     --benchmark  only on request: the libraries' rates; 8 minutes, on a quiet machine.
 #                  LIBRARIES="Java Go" measures only those.
 set -euo pipefail
 clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

@@ -2,7 +2,7 @@
 """Tests a client library under load on a real cluster (cluster.py), or measures several.
 
     load.py COMMAND…                    COMMAND is the library's runner, as for node.py
-    load.py --benchmark NAME=COMMAND…   prints the rates for docs/benchmarks.md; each COMMAND is one argument
+    load.py --benchmark NAME=COMMAND…   prints the libraries' rates; each COMMAND is one argument
 
 What must hold: thousands of calls at once on a new client are all confirmed, on no more connections than its pool has.
 While the leader is killed, an acknowledged payment is in the ledger, once; a refused one isn't, nor is one of which the
