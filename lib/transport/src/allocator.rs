@@ -33,7 +33,7 @@ thread_local! {
     static CURRENT: Cell<*const Owner> = const { Cell::new(ptr::null()) };
 }
 
-/// An allocator that wraps mimalloc, and measures the memory of each connection. A program that serves untrusted clients
+/// A wrapper of mimalloc that also measures the memory of each connection. A program that serves untrusted clients
 /// must make it the `#[global_allocator]`; otherwise [`crate::Http2Settings::connections_bytes_max`] has no effect.
 pub struct MeteredAllocator;
 
