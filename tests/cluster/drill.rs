@@ -65,7 +65,7 @@ fn the_answers_given_in_a_drill_agree_with_the_ledger() {
     fs::write(path("plan.toml"), plan()).expect("it is written");
     let mut command = Command::new(jangbu_lab());
     command.arg("drill").arg(path("plan.toml")).arg("--dir").arg(path("drill")).arg("--report").arg(path("drill.html"));
-    let output = command.args(["--cpu", "30%", "-o", "json"]).output().expect("it starts");
+    let output = command.args(["--once", "--cpu", "30%", "-o", "json"]).output().expect("it starts");
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(matches!(output.status.code(), Some(SUCCESS | UNHEALTHY)), "{told}");
 

@@ -88,6 +88,9 @@ pub struct Arguments {
     /// Only validate the plan.
     #[arg(long)]
     check: bool,
+    /// Run the plan once, and don't measure the capacity afterwards. The rate at peak load is then less reliable.
+    #[arg(long)]
+    once: bool,
     /// Disable a defence, to measure its effect.
     #[arg(long, value_enum, value_name = "DEFENCE")]
     without: Vec<Defence>,
@@ -176,7 +179,7 @@ impl Arguments {
         loop {
             let run = async |stage: &Stage<'_>| story(stage, plan.clone(), f64::from(before)).await;
             let mut outcome = on_stage(setting, &self.dir, run).await?;
-            if !outcome.is_correct() {
+            if self.once || !outcome.is_correct() {
                 return Ok(outcome);
             }
             let after = self.measure_capacity(setting, plan, Some(before)).await?;
