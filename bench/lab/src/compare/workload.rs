@@ -94,9 +94,10 @@ pub const ROWS: &[Row] = &[
     workers("checkouts, 8 Python workers", 8, Work::Order).by(Access::PythonWorkers),
     ORDERS,
     RIDES,
-    pay("transfers, 8,189 in a request", 4, LARGEST),
     PYTHON_ORDERS,
     PYTHON_RIDES,
+    // This is the last write, because TigerBeetle would compact its transfers during the next workloads.
+    pay("transfers, 8,189 in a request", 4, LARGEST),
     row("lookups, 1,000 callers", 1_000, Work::Lookup),
     HISTORIES,
 ];
