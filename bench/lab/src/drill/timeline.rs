@@ -25,7 +25,7 @@ pub struct Sample {
     pub lag: Duration,
     /// The latency of `/v1/status` at the slower instance: its accept queue and its run queue, without the ledger.
     pub queue: Duration,
-    /// Of CPU 0 (the nodes) and of CPU 1 (the generator, the service and the bank).
+    /// The utilization of each CPU. CPU 0 runs the nodes, and CPU 1 runs the generator, the service and the bank.
     pub busy_percent: [u64; 2],
     pub status: States,
 }
