@@ -43,6 +43,12 @@ struct Read {
     task: JoinHandle<(Result<Vec<u8>, Failure>, u64)>,
 }
 
+impl Drop for Read {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
 impl<'a> ReadAhead<'a> {
     /// Returns a reader that expects these objects to be asked for, in this order. Each comes with its size.
     pub fn new(repository: &'a Repository, objects: impl IntoIterator<Item = (String, u64)>) -> ReadAhead<'a> {
@@ -69,12 +75,11 @@ impl<'a> ReadAhead<'a> {
     pub async fn get(&mut self, name: &str) -> Result<Vec<u8>, Failure> {
         loop {
             self.start_reads();
-            let Some(read) = self.reads.pop_front() else { return self.repository.get(name).await };
+            let Some(mut read) = self.reads.pop_front() else { return self.repository.get(name).await };
             if read.name != name {
-                read.task.abort();
                 continue;
             }
-            let (payload, elapsed_ms) = read.task.await.map_err(io::Error::other)?;
+            let (payload, elapsed_ms) = (&mut read.task).await.map_err(io::Error::other)?;
             let bytes_per_ms = read.bytes / elapsed_ms.max(1);
             self.bytes_limit = bytes_per_ms.saturating_mul(TRANSFER_MS).clamp(BYTES_MIN, BYTES_MAX);
             return payload;

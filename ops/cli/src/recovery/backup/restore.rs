@@ -300,6 +300,15 @@ fn too_late(why: String) -> Failure {
     )
 }
 
+/// A file of the full backup that isn't completely copied yet.
+struct MissingFile {
+    name: String,
+    /// The number of bytes that an earlier attempt has copied.
+    offset: u64,
+    /// The name and the size of each remaining piece.
+    pieces: Vec<(String, u64)>,
+}
+
 /// A restore in progress.
 struct Restorer<'a> {
     repository: &'a Repository,
@@ -351,11 +360,11 @@ impl Restorer<'_> {
             let Some(file) = manifest.file(&name) else { continue };
             if offset < file.bytes {
                 let pieces = named_pieces(&file.xxh3_128, file.bytes).skip((offset / PIECE_BYTES) as usize);
-                missing.push((name, offset, Vec::from_iter(pieces)));
+                missing.push(MissingFile { name, offset, pieces: pieces.collect() });
             }
         }
-        let mut reader = ReadAhead::new(self.repository, missing.iter().flat_map(|(_, _, pieces)| pieces.clone()));
-        for (name, mut offset, pieces) in missing {
+        let mut reader = ReadAhead::new(self.repository, missing.iter().flat_map(|file| file.pieces.clone()));
+        for MissingFile { name, mut offset, pieces } in missing {
             for (piece_name, length) in pieces {
                 let piece = reader.piece(&piece_name, length).await?;
                 let skip = (offset % PIECE_BYTES) as usize;
