@@ -274,6 +274,12 @@ impl Client {
         })
     }
 
+    /// Returns the id of the client's cluster, if it was configured or has been
+    /// [learned](ClientConfig::learns_cluster_id).
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.shared.cluster.id()
+    }
+
     /// Returns a clone that uses a different deadline (see [`ClientConfig::deadline`]).
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }

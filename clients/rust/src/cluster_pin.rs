@@ -48,6 +48,11 @@ impl ClusterPin {
         Ok(pin)
     }
 
+    /// Returns the cluster's id, if it is known.
+    pub(crate) fn id(&self) -> Option<ClusterId> {
+        self.pinned.get().map(|pinned| pinned.id)
+    }
+
     /// Returns whether the client is still waiting to learn its cluster's id.
     pub(crate) fn is_learning(&self) -> bool {
         self.learns && self.pinned.get().is_none()

@@ -31,12 +31,36 @@ DROP TABLE jangbu_migration.state;
 DROP FUNCTION jangbu_migration.write_block() CASCADE;
 DROP SCHEMA jangbu_migration;";
 
-/// The statement that records the stored position as that of the cutover.
-pub const RECORD_CUTOVER: &str =
-    "UPDATE jangbu_migration.state SET cutover_cursor = cursor, cutover_log_time = log_time";
-
 /// The advisory lock of the transaction that creates the write block; the next key after those of `migrate/follow.rs`.
 const CREATION_LOCK: i64 = 0x6a61_6e67_6275_0003;
+
+/// Returns the statement that records the target's cluster and the stored position as those of the cutover.
+pub fn record_cutover(target: Target<'_>) -> String {
+    let cluster_id = target.client.cluster_id().map_or_else(|| "NULL".to_owned(), |id| format!("'{id}'"));
+    format!(
+        "UPDATE jangbu_migration.state \
+         SET cutover_cursor = cursor, cutover_log_time = log_time, cluster_id = {cluster_id}"
+    )
+}
+
+/// Fails if the write block was created for another cluster than the target's. The position alone can't show this,
+/// because a restored copy has the same history. The target must already have responded to a call.
+///
+/// A write block of an earlier version has no cluster id, and accepts any cluster.
+pub async fn require_same_cluster(source: &Connection<'_>, target: Target<'_>) -> Result<(), Failure> {
+    let query = "SELECT to_jsonb(state)->>'cluster_id' FROM jangbu_migration.state";
+    let stored = source.value::<Option<String>>(query).await;
+    let Some(stored) = unless_dropped(source, stored).await?.flatten() else { return Ok(()) };
+    let Some(connected) = target.client.cluster_id() else { return Ok(()) };
+    if stored == connected.to_string() {
+        return Ok(());
+    }
+    let message = format!("the source was migrated to cluster {stored}, but the endpoints are of cluster {connected}");
+    Err(Failure::new(Kind::Conflict, message).advise(format!(
+        "specify the nodes that the application writes to. If a restore or a recovery has replaced that cluster, run \
+         this in the source: UPDATE jangbu_migration.state SET cluster_id = '{connected}'"
+    )))
+}
 
 /// Fails while another transaction creates a write block: one whose commit waits for a standby is invisible, and yet
 /// will exist.
@@ -305,7 +329,7 @@ impl Creation {
                 "warning: publication {name} covers all tables, so replication to each PostgreSQL subscriber will stop \
                  at the write block unless you first run this on the subscriber: CREATE SCHEMA jangbu_migration; \
                  CREATE TABLE jangbu_migration.state (cursor text, log_time bigint, mapping text, \
-                 cutover_cursor text, cutover_log_time bigint)"
+                 cutover_cursor text, cutover_log_time bigint, cluster_id text)"
             ));
         }
 
@@ -328,7 +352,7 @@ SET LOCAL lock_timeout = {lock_ms};
 SET LOCAL statement_timeout = {statement_ms};
 CREATE SCHEMA jangbu_migration;
 CREATE TABLE jangbu_migration.state AS SELECT '0-0'::text AS cursor, 0::bigint AS log_time, '{mapping}'::text AS mapping,
-  '0-0'::text AS cutover_cursor, 0::bigint AS cutover_log_time;
+  '0-0'::text AS cutover_cursor, 0::bigint AS cutover_log_time, NULL::text AS cluster_id;
 ALTER TABLE jangbu_migration.state REPLICA IDENTITY FULL;
 GRANT USAGE ON SCHEMA jangbu_migration TO PUBLIC;
 GRANT SELECT ON jangbu_migration.state TO PUBLIC;

@@ -1773,7 +1773,7 @@ class Failback(Case):
         bank = self.copied_bank()
         pay_in_another_ledger(bank, 101)
         bank.migrate("cutover")
-        bank.sql("ALTER TABLE jangbu_migration.state DROP cutover_cursor, DROP cutover_log_time")
+        bank.sql("ALTER TABLE jangbu_migration.state DROP cutover_cursor, DROP cutover_log_time, DROP cluster_id")
         for has_write_block in (True, False):
             self.assertEqual(bank.has_write_block(), has_write_block)
             self.assertIn("aren't suspended", bank.migrate("failback", "--finish", code=7).stderr)
@@ -1854,9 +1854,24 @@ class Failback(Case):
         bank.restore("backup", node=2)
         pay_in_jangbu(bank, 5, first=2 * 10**30)
         failback.finish(7)
+        bank.sql(re.search(r"UPDATE [^']*'\w+'", bank.finish(code=7).stderr)[0])  # accepts the restored cluster
         self.assertIn("history", bank.finish(code=7).stderr.lower())
         self.assertEqual(bank.count(), 103)
         self.assertTrue(bank.has_write_block())
+
+    def test_failback_refuses_a_restored_copy_until_the_operator_accepts_it(self):
+        bank = self.write_blocked_bank()
+        bank.jangbu("backup", "run", "backup", "--unencrypted")
+        bank.restore("backup", node=2)
+        pay_in_jangbu(bank, 3)
+        refusal = bank.finish(code=7).stderr
+        self.assertIn("was migrated to cluster", refusal)
+        self.assertIn("was migrated to cluster", bank.migrate("failback", code=7).stderr)
+        self.assertEqual((bank.count(), bank.has_write_block()), (100, True))
+
+        bank.sql(re.search(r"UPDATE [^']*'\w+'", refusal)[0])
+        bank.finish()
+        self.assertEqual((bank.count(), bank.has_write_block()), (103, False))
 
     def test_a_cluster_that_was_restored_to_before_the_cut_over_is_filled_again(self):
         bank = self.copied_bank()

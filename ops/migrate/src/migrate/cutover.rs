@@ -205,7 +205,7 @@ impl Arguments {
         })?;
 
         interruption::progress("the balances matched");
-        let commit = format!("{}; {}; COMMIT", position.update(), write_block::RECORD_CUTOVER);
+        let commit = format!("{}; {}; COMMIT", position.update(), write_block::record_cutover(target));
         let committed = timeout(self.pause_max, interruption::track("the write block", writer.execute(&commit))).await;
         committed.unwrap_or_else(|_| Err(Failure::general("no response"))).map_err(|failure| {
             Failure::new(Kind::OutcomeUnknown, format!("the write block may or may not exist: {failure}"))

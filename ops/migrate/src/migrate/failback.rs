@@ -3,6 +3,7 @@
 //! Invariants
 //! * Each change is applied once: its statement and the position commit together, and only if the position is the one
 //!   read. A transfer that `--accept` lists as extra is left out.
+//! * Changes are applied only from the cluster of the cutover, and not from a restored copy of it.
 //! * A statement commits only if the query of transfers then returns the payment.
 //! * `--finish` succeeds only if the ledger had no change that the source lacks when the write block was gone.
 //! * `--finish` checks its preconditions before it changes anything, and again just before and after it commits the
@@ -288,6 +289,7 @@ impl<'a> Failback<'a> {
         if !target.sees_all_ledgers().await? {
             return Err(hidden_ledgers());
         }
+        write_block::require_same_cluster(&reader, target).await?;
         let writer = postgres.connect_to_write().await?;
         let statements = prepare(&writer, migration).await?;
         let has_account_uuids = has_uuids(&reader, &postgres.accounts).await?;
