@@ -1,6 +1,7 @@
 //! Opens sessions with PostgreSQL, for the migration and for the SQL copy, and converts the database's errors.
 
 mod address;
+mod alerts;
 mod certificate;
 mod servers;
 mod tls_settings;

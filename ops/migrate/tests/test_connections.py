@@ -2,7 +2,9 @@
 
 import os
 import shutil
+import signal
 import socket
+import struct
 import subprocess
 import tempfile
 import time
@@ -10,7 +12,7 @@ import unittest
 from pathlib import Path
 
 from bank import TRANSFERS, Bank
-from harness import Process, free_port, is_listening, run, wait_for
+from harness import PATIENCE_S, Process, free_port, is_listening, run, wait_for
 from postgresql import PASSWORD, Postgres, postgres
 
 
@@ -163,6 +165,27 @@ class Connections(unittest.TestCase):
         expired_at = (bank.directory / "expired.crt").stat().st_mtime
         wait_for("the end of its last second", lambda: time.time() > expired_at + 2)
         self.assertIn("Expired", assess("expired.crt", 5))
+
+    def test_a_rejected_certificate_is_reported_although_the_server_has_closed_the_connection(self):
+        bank = self.enterContext(Bank())
+        server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        server.settimeout(PATIENCE_S)
+        run("openssl", *"req -x509 -nodes -subj /CN=ca -keyout ca.key -out ca.crt".split(), cwd=bank.directory)
+        bank.configure(port=server.getsockname()[1], parameters="?sslmode=verify-ca&sslrootcert=ca.crt")
+        unknown_ca_alert = bytes.fromhex("15 0303 0002 02 30")
+        for alert, code, advice in ((unknown_ca_alert, 5, "PGSSLCERT"), (b"", 4, "check that the primary is running")):
+            command = bank.start("assess")
+            connection, _ = server.accept()
+            connection.recv(8, socket.MSG_WAITALL)  # the request for TLS
+
+            # The command is suspended while the server resets the connection, so that its next write fails.
+            command.child.send_signal(signal.SIGSTOP)
+            os.waitpid(command.child.pid, os.WUNTRACED)
+            connection.sendall(b"S" + alert)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            connection.close()
+            command.child.send_signal(signal.SIGCONT)
+            self.assertIn(advice, command.finish(code))
 
     def test_only_the_address_can_set_a_statement_timeout(self):
         bank = self.enterContext(Bank())

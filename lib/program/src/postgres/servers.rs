@@ -28,6 +28,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{
     address::{ADDRESS_ADVICE, Address},
+    alerts::AlertReader,
     failure,
     tls_settings::TlsSettings,
 };
@@ -324,7 +325,7 @@ fn open_password_file() -> Result<Option<SecretFile<String>>, &'static str> {
 
 /// Connects to one server, checks the session's settings, and finds out whether the server takes writes.
 async fn open_session(config: Config, tls: MakeRustlsConnect) -> Result<(Client, State), Failure> {
-    let (client, connection) = config.connect(tls).await.map_err(startup_failure)?;
+    let (client, connection) = config.connect(AlertReader(tls)).await.map_err(startup_failure)?;
     // The connection's error is also that of the next call. The task ends when the client is dropped.
     tokio::spawn(connection);
     check_settings(&client).await?;
