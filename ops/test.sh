@@ -56,14 +56,14 @@ budget      spare     9        1      bench/budget ledger proto raft-store
 baseline    spare     1        0      simulation node/src/group node/src/leadership node/src/peers lib/transport
 checker     spare     1        4      simulation
 bugs        spare     2        3      simulation
-fuzz        spare     1        8      tests/fuzz proto ops/formats
+fuzz        spare     1        8      tests/fuzz proto ops/formats lib/program/src/table* ops/cli/src/ledger/declaration
 liveness    spare     9        1      node/src/group node/src/leadership node/src/peers node/src/status lib/transport ops/cluster/src/problems* bench/lab/src/faults
 disks       spare     5        0      raft-store node/src/integrity node/src/leadership
 recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recover* node/src/group/stop_notice.rs docs/operating/recovery.md
 upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
 systemd     due       6        2      ops/deploy/systemd ops/deploy/prometheus ops/release tests/systemd docs/operating/*.md docs/security.md
-soak        due       4        3      bench/lab ops/deploy/prometheus"
+soak        due       6        3      bench/lab ops/deploy/prometheus"
 
 # The outcome of each suite that ran in a clean checkout. ops/ci/schedule.py describes the format.
 HISTORY=$CARGO_TARGET_DIR/suite-history
@@ -308,7 +308,7 @@ suite_soak() {
     if $full; then
         stage "an hour of rides under faults" "${soak[@]}"
     else
-        stage "two minutes of rides, with every fault" "${soak[@]}" --duration 2m --fault-interval 5s
+        stage "four minutes of rides, with every fault" "${soak[@]}" --duration 4m --fault-interval 10s
     fi
 }
 

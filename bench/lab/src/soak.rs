@@ -54,16 +54,13 @@ use crate::{
     nodes,
 };
 
-/// The longest time that a fault lasts, if rides have resumed. It exceeds every recovery bound of `jangbu-lab faults`.
-const FAULT_MAX: Duration = Duration::from_secs(10);
-
 /// The number of sampling intervals in a long run. In an hour, each has ten seconds.
 const SAMPLES_COUNT: u32 = 360;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab soak                                      an hour, with a fault every minute
-  jangbu-lab soak --duration 2m --fault-interval 5s    a smoke test that covers every fault
+  jangbu-lab soak --duration 4m --fault-interval 10s   a smoke test that covers every fault
   jangbu-lab soak --report monday -o json              a different directory, with samples on standard output
 
 Requires root, and `postgres` and `prometheus` on the PATH. Exits with code 3 if a check fails, or 77 if not run
@@ -72,7 +69,7 @@ pub struct Arguments {
     /// How long to book rides for. The run takes longer if its faults fall behind schedule.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
     duration: Duration,
-    /// The interval between faults. Each fault lasts for half of the interval, up to 10 s.
+    /// The interval between faults. A fault lasts 8 to 14 s, which is longer than it may stall a step.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = text::duration)]
     fault_interval: Duration,
     /// Rides per second. A ride is a hold followed by a capture with two splits.
@@ -220,7 +217,7 @@ impl Soak<'_> {
 
     async fn begin_and_repair(&mut self, fault: Fault, rides: &Rides) -> Result<()> {
         self.deployment.begin(fault).await?;
-        sleep(FAULT_MAX.min(self.arguments.fault_interval / 2)).await;
+        sleep(fault.duration()).await;
         // Each fault leaves a quorum, so rides must resume without the repair.
         rides.until_progress().await;
         self.deployment.repair(fault).await?;

@@ -21,7 +21,10 @@ use jangbu_cli::development::load::{
 use jangbu_program::{connection, failure::Failure, text::grouped};
 use jangbu_tests::{Cluster, until};
 
-use super::report::{InjectedFault, Window};
+use super::{
+    report::{InjectedFault, Window},
+    schedule::STALL_MARGIN,
+};
 
 /// The deadline of a step, which outlasts a fault. A step fails earlier if its client has used up its retry budget.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,10 +34,6 @@ const IN_FLIGHT_MAX: u32 = 50_000;
 
 /// The share of the due steps that must be booked. Some steps fail while there is no leader.
 const BOOKED_PERCENT_MIN: u64 = 99;
-
-/// How many seconds a step may take without a fault to explain it. A client may wait 2 s for a silent node, and a busy
-/// machine can stall for as long.
-const STALL_SECONDS_MARGIN: f64 = 5.0;
 
 const STEPS_PER_RIDE: u32 = 2;
 
@@ -169,14 +168,19 @@ impl Booked {
     }
 }
 
-/// Fails if a step took longer than the faults during its wait explain.
+/// Fails if a step took longer than the faults during its wait explain. `faults` must be in chronological order.
 pub fn check_stalls(answers: &Answers, faults: &[InjectedFault]) -> Result<String> {
     for answer in &answers.answers {
         let took = answer.latency.as_secs_f64();
         let ended = (answer.at - answers.from).as_secs_f64();
         let began = ended - took;
-        let concurrent = faults.iter().filter(|fault| fault.second <= ended && began <= fault.repaired_second);
-        let explained = STALL_SECONDS_MARGIN + concurrent.map(|fault| fault.stall_seconds_max).sum::<f64>();
+        let mut explained = STALL_MARGIN.as_secs_f64();
+        for fault in faults {
+            // A fault doesn't excuse a step that was already late when the fault began.
+            if began <= fault.repaired_second && fault.second <= began + explained {
+                explained += fault.stall_seconds_max;
+            }
+        }
         ensure!(
             took <= explained,
             "a step that was due at {began:.1} s took {took:.1} s, but {explained:.1} s are allowed"
@@ -190,17 +194,35 @@ mod tests {
     use jangbu_cli::development::load::tally::Outcome;
 
     use super::*;
+    use crate::soak::schedule;
+
+    /// Returns whether the check accepts a step that was due at this time of the run.
+    fn accepts_step(due: Duration, took: Duration, faults: &[InjectedFault]) -> bool {
+        let mut tally = Tally::new(Instant::now());
+        tally.record(0, tally.began + due, took, Outcome::Answered);
+        check_stalls(&tally.answers(|_| true), faults).is_ok()
+    }
 
     #[test]
     fn a_stall_is_explained_only_by_a_concurrent_fault_that_needs_so_long() {
         let faults = [InjectedFault { second: 30.0, name: "a fault", repaired_second: 40.0, stall_seconds_max: 6.0 }];
         for (due_second, took_seconds, is_explained) in [(10, 4, true), (10, 9, false), (31, 9, true), (31, 17, false)]
         {
-            let mut tally = Tally::new(Instant::now());
-            let due = tally.began + Duration::from_secs(due_second);
-            tally.record(0, due, Duration::from_secs(took_seconds), Outcome::Answered);
-            let checked = check_stalls(&tally.answers(|_| true), &faults);
-            assert_eq!(checked.is_ok(), is_explained, "{took_seconds} s from second {due_second}");
+            let is_accepted = accepts_step(Duration::from_secs(due_second), Duration::from_secs(took_seconds), &faults);
+            assert_eq!(is_accepted, is_explained, "{took_seconds} s from second {due_second}");
+        }
+    }
+
+    #[test]
+    fn a_step_that_waits_for_the_repair_fails_the_check_even_if_another_fault_follows() {
+        for fault in schedule::faults().take(24).filter(|fault| !fault.duration().is_zero()) {
+            let repaired_second = fault.duration().as_secs_f64();
+            let stall_seconds_max = fault.stall_max(fault.duration()).as_secs_f64();
+            let faults = [
+                InjectedFault { second: 0.0, name: fault.name(), repaired_second, stall_seconds_max },
+                InjectedFault { second: repaired_second, name: "next", repaired_second: 60.0, stall_seconds_max: 6.0 },
+            ];
+            assert!(!accepts_step(Duration::from_secs(1), fault.duration(), &faults), "{}", fault.name());
         }
     }
 }

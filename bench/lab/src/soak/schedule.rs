@@ -1,4 +1,4 @@
-//! The order of a soak's faults.
+//! The order and the duration of a soak's faults.
 //!
 //! A restart hides a leak. So the faults that kill every node, the backup or the publisher come once, at the beginning.
 //! From then on, the backup, the publisher and one node are never killed. The early restart also makes the final
@@ -12,8 +12,15 @@ use crate::faults::cluster::{self, FAULTS, Kind};
 /// node hands over its leadership before a leader is killed.
 pub const SPARED_NODE: u64 = 3;
 
-/// How long a leader whose disk hangs takes to step down. Together with the margin for a step, this must be shorter
-/// than a fault. Otherwise a step could wait until the disk recovers, and still pass the check.
+/// How long a step may take without a fault to explain it. A client may wait 2 s for a silent node, and a busy machine
+/// can stall for as long.
+pub const STALL_MARGIN: Duration = Duration::from_secs(5);
+
+/// How much longer a fault lasts than a step may wait. A step that waits for the repair therefore fails the check, even
+/// if it was due a little after the fault began.
+const FAULT_OVERRUN: Duration = Duration::from_secs(3);
+
+/// How long a leader whose disk hangs takes to step down.
 const STEP_DOWN_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy)]
@@ -43,6 +50,15 @@ pub fn faults() -> impl Iterator<Item = Fault> {
 }
 
 impl Fault {
+    /// Returns how long the fault stays in place before it is repaired.
+    pub fn duration(self) -> Duration {
+        match self {
+            // The nodes restart immediately, so waiting would only add to the time that a step may take.
+            Fault::Cluster(cluster::Fault { kind: Kind::AllKilled, .. }) => Duration::ZERO,
+            _ => STALL_MARGIN + self.stall_max(Duration::ZERO) + FAULT_OVERRUN,
+        }
+    }
+
     /// Returns how long the fault may stall a step, given how long it took until the cluster was repaired.
     pub fn stall_max(self, lasted: Duration) -> Duration {
         let Fault::Cluster(fault) = self else { return Duration::ZERO };
