@@ -7,15 +7,19 @@ use jangbu_formats::import::{
     extract::{Extract, Origin},
 };
 
-/// The first byte is the scale and a few options; a zero byte separates the transfers from the accounts.
+/// The first byte is the scale and a few options; a zero byte separates the transfers from the accounts. If
+/// the first column is `timestamp`, the ids are derived from the cells, as for a bank's statement.
 pub fn import_csv(bytes: &[u8]) {
     let Some((&options, bytes)) = bytes.split_first() else { return };
     let mut tables = bytes.splitn(2, |byte| *byte == 0);
     let transfers = tables.next().unwrap_or_default();
     let accounts = tables.next();
+    let is_statement = transfers.starts_with(b"timestamp");
+    let id_from: &[&str] = if is_statement { &["timestamp", "amount", "reference"] } else { &[] };
     let reading = CsvOptions {
         notation: (options >= 128).then(|| "1.234,56".parse().expect("it is one")),
         scale: Scale::All(u32::from(options % 19)),
+        id_from: id_from.iter().map(|name| name.to_string()).collect(),
         text_ids: options & 64 != 0,
         newest_first: options & 32 != 0,
         date_order: date::Order::Dmy,

@@ -32,7 +32,7 @@ pub fn http_json(body: &[u8]) {
     }
 }
 
-fn accepted<T>(read: Result<T, Malformed>) -> Option<T> {
+pub(crate) fn accepted<T>(read: Result<T, Malformed>) -> Option<T> {
     read.inspect_err(|refusal| assert!(refusal.to_string().len() < 2_000, "{refusal}")).ok()
 }
 
