@@ -1,7 +1,7 @@
 //! The archives in `tests/fixtures`, each of which holds what the binaries of one storage format wrote and printed.
 
 use std::{
-    fs,
+    fs, iter,
     path::{Path, PathBuf},
     process::{Command, Output},
 };
@@ -19,6 +19,8 @@ pub const NEW_NODE_ID: u64 = 4;
 
 /// An unpacked archive.
 pub struct Fixture {
+    /// The part of the file name before the format.
+    pub name: String,
     pub format: u32,
     directory: TempDir,
 }
@@ -41,9 +43,10 @@ impl Fixture {
         formats
     }
 
-    /// Unpacks one archive after the other.
+    /// Unpacks one archive after the other: the main archive of each format, and then the first archive with names.
     pub fn all() -> impl Iterator<Item = Fixture> {
-        Fixture::formats().into_iter().map(Fixture::unpack)
+        let with_names = iter::once_with(|| Fixture::unpack_named("names", 11));
+        Fixture::formats().into_iter().map(Fixture::unpack).chain(with_names)
     }
 
     /// Unpacks the main archive of a format.
@@ -58,7 +61,7 @@ impl Fixture {
         let directory = tempfile::tempdir_in(scratch_dir()).expect("there is room for tests");
         let status = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(directory.path()).status();
         assert!(status.expect("tar is installed").success());
-        Fixture { format, directory }
+        Fixture { name: name.to_owned(), format, directory }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -115,6 +115,10 @@ fn check_contents(old: &Fixture, cluster: &Cluster, verify_exit_code: i32) {
     if old.format >= 7 {
         check_transactions(old, cluster);
     }
+    // Of the two archives of format 11, only the later one has names.
+    if old.name == "names" || old.format > 11 {
+        check_names(old, cluster);
+    }
 }
 
 fn check_transfers(old: &Fixture, cluster: &Cluster) {
@@ -153,4 +157,38 @@ fn check_transactions(old: &Fixture, cluster: &Cluster) {
 
     let backdated = "pay ride-19 --amount 5 --from 21 --to 22 --code 3 --effective-at 2025-12-31T00:00:00Z";
     assert_eq!(transaction(CONFLICT, backdated)["status"], "period_closed");
+}
+
+/// The archive's flushed state has the first declaration and refund. Only its log has the second of each.
+fn check_names(old: &Fixture, cluster: &Cluster) {
+    let declaration = old.ask_json(SUCCESS, cluster, "jangbu ledger show gbp -o json");
+    assert_includes(&declaration, &old.recorded("declaration.json"));
+    assert_eq!(declaration["revision"], "2");
+
+    let in_ledger = |expected: i32, arguments: &str| {
+        old.ask_json(expected, cluster, &format!("jangbu {arguments} --ledger gbp -o json"))
+    };
+    assert_includes(&in_ledger(SUCCESS, "transaction show order-1"), &old.recorded("named-transaction.json"));
+
+    let assert_balance = |name: &str, balance: &str| {
+        let accounts = in_ledger(SUCCESS, &format!("account show {name}"));
+        assert_includes(&accounts, &serde_json::json!([{ "name": name, "balance": balance }]));
+    };
+    assert_balance("wallet:alice", "3800");
+    assert_balance("promo:alice", "100");
+    assert_balance("goodwill", "-600");
+    assert_balance("shop:luigi", "1500");
+    assert_balance("fees", "200");
+
+    // A retry matches its refund only if it has the same `paid_by`.
+    for (refund, paid_by) in [("case-1 --amount 5.00", "goodwill"), ("case-2 --amount 3.00", "shop:luigi")] {
+        let retry = format!("transaction refund order-1 {refund} --item meal --paid-by");
+        assert_eq!(in_ledger(SUCCESS, &format!("{retry} {paid_by}"))["status"], "exists");
+        assert_eq!(in_ledger(CONFLICT, &format!("{retry} bank"))["status"], "exists_with_different_body");
+    }
+
+    // The fee's split returns its tenth of the remaining 12.00, and nothing for the two earlier refunds.
+    in_ledger(SUCCESS, "transaction refund order-1 case-3 --all");
+    assert_balance("wallet:alice", "5000");
+    assert_balance("fees", "80");
 }
