@@ -26,7 +26,7 @@ test("instanceof gives the same result with the classes of either copy", () => {
   for (const instanceName of classNames) {
     const instance = Object.create(first[instanceName].prototype);
     for (const name of classNames) {
-      const expected = first[name].prototype.isPrototypeOf(instance);
+      const expected = Object.prototype.isPrototypeOf.call(first[name].prototype, instance);
       assert.equal(instance instanceof first[name], expected, `${instanceName} instanceof ${name}`);
       assert.equal(instance instanceof second[name], expected, `${instanceName} instanceof the other ${name}`);
     }

@@ -22,7 +22,8 @@ export function currentVisit() {
   const visit = visits.get(visitKey) ?? { kept: {}, accountNames: new Map() };
   visits.delete(visitKey);
   visits.set(visitKey, visit);
-  if (visits.size > VISITS_MAX) visits.delete(visits.keys().next().value);
+  const [oldestKey] = visits.keys();
+  if (visits.size > VISITS_MAX) visits.delete(oldestKey);
   return visit;
 }
 
