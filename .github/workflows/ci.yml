@@ -28,7 +28,7 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
@@ -43,7 +43,7 @@ jobs:
     timeout-minutes: 90
     container: rust:1.100.1-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: Swatinem/rust-cache@v2
@@ -67,10 +67,10 @@ jobs:
       # The end-to-end tests create network namespaces and mount file systems.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-          # The test of upgrades builds an earlier commit.
+          # Some suites read an earlier commit, such as the one that tests upgrades.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
@@ -79,7 +79,7 @@ jobs:
           save-if: false
       # The scripts install the tools of environment.yml with it.
       - if: matrix.suite != 'default'
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       # Only nextest retries single tests.
@@ -89,7 +89,7 @@ jobs:
       - run: ops/test.sh ${{ env.FULL }} ${{ matrix.suite }}
       # Keeps the soak's chart, samples and logs, and the inputs on which a fuzz target failed.
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.suite }}
           if-no-files-found: ignore
@@ -102,11 +102,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # run.sh installs its tools of environment.yml with it.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
           init-shell: none

@@ -38,7 +38,7 @@ jobs:
       # check.sh creates namespaces and mounts.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -49,13 +49,13 @@ jobs:
       - name: The tag has the version of Cargo.toml
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       # The scripts install the tools of environment.yml with it.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       # An image's name must be in lower case.
       - run: IMAGE_REPOSITORY="$REGISTRY/${GITHUB_REPOSITORY,,}" ops/release/build.sh dist
       - run: ops/release/check.sh dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           path: dist
@@ -67,7 +67,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
       - name: Join the artifacts of both architectures
         run: |
           mv amd64 dist
@@ -90,7 +90,7 @@ jobs:
       contents: read
       packages: write
     steps:
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
         with:
           version: v4.2.0
       # The runtime stage runs apt, which needs an emulator for arm64.
