@@ -7,6 +7,7 @@ channels:
   - conda-forge
 dependencies:
   # Lint and documentation.
+  - actionlint=1.7.12
   - cargo-deny=0.19.0
   - mdbook=0.5.2
   - shellcheck=0.11.0

@@ -52,6 +52,7 @@ deploy      spare     1        1      ops/deploy
 alerts      spare     8        1      ops/deploy/helm/files/alerts.yaml ops/cluster node/src/telemetry/metrics* node/src/status tests/alerts
 compose     spare     1        3      compose.yaml ops/deploy/container tests/compose tests/image.sh
 crates      spare     1        3      Cargo.lock *Cargo.toml .config clients/rust
+linters     spare     1        2      tests/linters .github proto/*.proto *.js *.mjs *.cjs *.html *.py
 budget      spare     9        1      bench/budget ledger proto raft-store
 baseline    spare     1        0      simulation node/src/group node/src/leadership node/src/peers lib/transport
 checker     spare     1        4      simulation
@@ -91,6 +92,15 @@ suite_lint() {
     stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
     build_for "all tests" --bins --tests
     stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
+}
+
+suite_linters() {
+    stage "the list of exempt files" tests/linters/run.sh exemptions
+    stage "JavaScript: ESLint" tests/linters/run.sh eslint
+    stage "JavaScript: types" tests/linters/run.sh tsc
+    stage "Python scripts: types" tests/linters/run.sh mypy
+    stage "workflows" tests/linters/run.sh actionlint
+    stage "Protocol Buffers" tests/linters/run.sh buf
 }
 
 suite_crates() {
