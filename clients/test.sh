@@ -36,9 +36,24 @@ runner_java=("${java[@]}" -cp "$work/java" io.jangbu.Vectors)
 runner_go=("$work/go-vectors")
 # The runners for Java and Go don't read names. The unit tests of those libraries cover names instead.
 WITHOUT_NAMES='^(?!139-)'
+# The first and the last version among the classifiers of python/pyproject.toml.
+PYTHON_OLDEST=3.9
+PYTHON_LATEST=3.15
 
 compile() { # FROM TO
     find "$1" -name '*.java' -print0 | xargs -0 javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 --release 17 -Xlint:all,-serial -Werror -d "$2"
+}
+
+# Creates $work/python-VERSION, an empty virtual environment. Without micromamba, that version must be on the PATH.
+prepare_python() { # VERSION
+    local prefix=$tools/python-$1
+    if [ ! -x "$prefix/bin/python$1" ] && command -v micromamba >/dev/null; then
+        say "installing Python $1"
+        rm -rf "$prefix"
+        micromamba create -q -y -p "$prefix" -c conda-forge "python=$1"
+    fi
+    PATH=$prefix/bin:$PATH "python$1" -m venv --without-pip "$work/python-$1" ||
+        fail "there is no python$1" "install Python $1 or micromamba, and run this again"
 }
 
 prepare_typescript() {
@@ -122,6 +137,14 @@ in_dev_shell() (
 )
 
 test_python() {
+    prepare_python "$PYTHON_OLDEST"
+    say "Python $PYTHON_OLDEST: the first conformance scripts"
+    conformance/node.py --only '^[0-3].-' "$work/python-$PYTHON_OLDEST/bin/python3" python/tests/vectors.py
+
+    prepare_python "$PYTHON_LATEST"
+    # `use_venv` then installs the packages for this version apart from those of the other suites.
+    local PATH=$work/python-$PYTHON_LATEST/bin:$PATH cache=$cache/python-$PYTHON_LATEST
+    use_venv clients
     check_library python
 }
 
@@ -288,7 +311,7 @@ package_go() {
     (
         cd "$work/shop"
         go mod init shop
-        grep '^    go mod ' "$clients/go/README.md" | GOPROXY=off sh -e
+        grep '^    go mod .*third_party' "$clients/go/README.md" | GOPROXY=off sh -e
         in_dev_shell go run .
         in_dev_shell go run "$clients/../tests/released/wallet.go"
         retried in_dev_shell go test -C "$clients/go" -vet=off -count=1 -run ^Example .
