@@ -35,7 +35,7 @@ lint        fixed     1        8      .
 docs        fixed     1        1      docs README.md tests/docs
 cluster     fixed     4        0      node raft-store lib ops/cli ops/cluster tests/cluster tests/harness tests/network
 sim         fixed     4        0      simulation ledger node raft-store clients/rust
-python      spare     4        1      clients/python clients/conformance clients/test.sh tests/released
+python      spare     4        3      clients/python clients/conformance clients/test.sh tests/released
 typescript  spare     4        1      clients/typescript clients/conformance clients/test.sh tests/released
 java        spare     3        1      clients/java clients/conformance clients/test.sh tests/released
 go          spare     3        2      clients/go clients/conformance clients/test.sh tests/released
@@ -51,7 +51,7 @@ console     spare     8        2      ops/console ops/cluster tests/browser test
 deploy      spare     1        1      ops/deploy
 alerts      spare     8        1      ops/deploy/helm/files/alerts.yaml ops/cluster node/src/telemetry/metrics* node/src/status tests/alerts
 compose     spare     1        3      compose.yaml ops/deploy/container tests/compose tests/image.sh
-crates      spare     1        3      Cargo.lock *Cargo.toml .config clients/rust
+crates      spare     2        7      Cargo.lock *Cargo.toml .config clients/rust
 linters     spare     1        2      tests/linters .github proto/*.proto *.js *.mjs *.cjs *.html *.py
 budget      spare     9        1      bench/budget ledger proto raft-store
 baseline    spare     1        0      simulation node/src/group node/src/leadership node/src/peers lib/transport
@@ -107,6 +107,7 @@ suite_crates() {
     stage "licences, duplicate and banned crates" deny licenses bans sources
     stage "the node's dependencies" check_node
     stage "the client library by itself" check_client
+    stage "the shipped binaries use no unstable API" check_stable_api
     build_for "all tests" --bins --tests
     stage "shared features" check_features
     if $full; then
@@ -462,6 +463,13 @@ check_node() {
     found=$(cargo tree --locked -p jangbu-node --edges normal --prefix none |
         grep -E '^(async-nats|object_store|reqwest|hyper-rustls|regex|jangbu-program)' || true)
     [ -z "$found" ] || fail "jangbud would be built with $found"
+}
+
+# `cargo install` and RUSTFLAGS both drop the workspace's `--cfg tokio_unstable`, as do these flags for a target. The dev
+# profile keeps the results apart from the other builds, and shares RocksDB's objects with them.
+check_stable_api() {
+    cargo check --locked --bins --package=jangbu-{cli,node,controller,publish,tlog,fraud,vouchers} \
+        --config 'target."cfg(all())".rustflags=["--cap-lints=allow"]'
 }
 
 deny() {
