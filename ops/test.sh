@@ -465,8 +465,8 @@ check_node() {
     [ -z "$found" ] || fail "jangbud would be built with $found"
 }
 
-# `cargo install` and RUSTFLAGS both drop the workspace's `--cfg tokio_unstable`, as do these flags for a target. The dev
-# profile keeps the results apart from the other builds, and shares RocksDB's objects with them.
+# `cargo install` and RUSTFLAGS both drop the workspace's `--cfg tokio_unstable`, as do these flags for a target.
+# The dev profile keeps the results apart from the other builds, and shares RocksDB's objects with them.
 check_stable_api() {
     cargo check --locked --bins --package=jangbu-{cli,node,controller,publish,tlog,fraud,vouchers} \
         --config 'target."cfg(all())".rustflags=["--cap-lints=allow"]'
