@@ -15,7 +15,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$root/ops/prepare.sh"
 
 prepare_build
-say "building (the first build compiles about 350 packages and RocksDB, and takes about 30 minutes on two slow cores)"
+say "building (the first build compiles about 350 packages and RocksDB, and takes over 20 minutes on two slow cores)"
 (cd "$root" && build --bin jangbu --bin jangbud)
 
 # The bank's file becomes CSV, which the demo imports.
