@@ -46,7 +46,8 @@ compile() { # FROM TO
 
 # Creates $work/python-VERSION, an empty virtual environment. Without micromamba, that version must be on the PATH.
 prepare_python() { # VERSION
-    local prefix=$tools/python-$1
+    # Not in $tools, where conftest.py would find its `openssl`, and put this Python on the PATH of other suites.
+    local prefix=$cache/interpreters/python-$1
     if [ ! -x "$prefix/bin/python$1" ] && command -v micromamba >/dev/null; then
         say "installing Python $1"
         rm -rf "$prefix"
