@@ -64,7 +64,7 @@ recovery    spare     3        0      ops/cli/src/recovery raft-store/src/recove
 upgrade     spare     2        13     tests/upgrade
 kubernetes  due       2        4      ops/controller ops/deploy tests/kubernetes tests/image.sh
 systemd     due       6        2      ops/deploy/systemd ops/deploy/prometheus ops/release tests/systemd docs/operating/*.md docs/security.md
-soak        due       6        3      bench/lab ops/deploy/prometheus"
+soak        due       9        3      bench/lab ops/deploy/prometheus"
 
 # The outcome of each suite that ran in a clean checkout. ops/ci/schedule.py describes the format.
 HISTORY=$CARGO_TARGET_DIR/suite-history
@@ -319,7 +319,7 @@ suite_soak() {
     if $full; then
         stage "an hour of rides under faults" "${soak[@]}"
     else
-        stage "four minutes of rides, with every fault" "${soak[@]}" --duration 4m --fault-interval 10s
+        stage "eight minutes of rides, with every fault" "${soak[@]}" --duration 8m --fault-interval 20s
     fi
 }
 

@@ -60,7 +60,7 @@ const SAMPLES_COUNT: u32 = 360;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu-lab soak                                      an hour, with a fault every minute
-  jangbu-lab soak --duration 4m --fault-interval 10s   a smoke test that covers every fault
+  jangbu-lab soak --duration 8m --fault-interval 20s   a smoke test that covers every fault
   jangbu-lab soak --report monday -o json              a different directory, with samples on standard output
 
 Requires root, and `postgres` and `prometheus` on the PATH. Exits with code 3 if a check fails, or 77 if not run
